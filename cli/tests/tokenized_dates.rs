@@ -5,6 +5,7 @@ use std::fs;
 use serde_json::{Value, json};
 
 use crate::on_a_cluster::World;
+use crate::tokenized_apis::after;
 use crate::tokenized_writes::{JSON_HEAD, start_writer};
 
 fn list_new_dates(world: &World, fields: &str) {
@@ -28,9 +29,14 @@ async fn a_date_is_stored_only_in_a_listed_field() {
         json!({"patient_id": 7, "FIELD": "2026-03-15"}),
         json!({"visit": {"FIELD": {"$date": "2026-03-15T09:30:00Z"}}}),
         json!([{"op": "replace", "path": "/FIELD", "value": "2026-03-15"}]),
+        json!({"FIELD": {"dateTime": "03/15/2026"}}),
+        json!({"where": {"FIELD": {"gte": "2026-03-15"}}}),
+        json!({"sql": "DELETE FROM visits WHERE FIELD = '2026-03-15'"}),
+        json!({"sql": "WITH d AS (DELETE FROM visits WHERE FIELD >= ? RETURNING id) SELECT * FROM d", "params": ["2026-03-15"]}),
+        json!({"FIELD": "Seen on March 15, 2026"}),
         json!({"field": "FIELD", "value": "15.03.2026"}),
-        json!({"sql": "UPDATE visits SET FIELD = DATE '2026-03-01' + 14 WHERE admitted > '2026-01-01'"}),
-        json!({"sql": "UPDATE visits SET FIELD = ? WHERE admitted > ?", "params": ["2026-03-15", "2026-01-01"]}),
+        json!({"sql": "UPDATE visits SET FIELD = DATE '2026-03-01' + 14 WHERE id = 9"}),
+        json!({"sql": "UPDATE visits SET FIELD = ? WHERE id = ?", "params": ["2026-03-15", 9]}),
         json!({"sql": "INSERT INTO visits (FIELD) VALUES (:day)", "params": {"day": "2026-03-15"}}),
         json!({"query": "mutation { add(FIELD: \"2026-03-15\") { id } }"}),
         json!({"query": mutation, "variables": {"visit": {"FIELD": "2026-03-15"}}}),
@@ -64,7 +70,10 @@ async fn a_date_is_stored_only_in_a_listed_field() {
             json!({"sql": "SELECT 1 FROM visits WHERE admitted > ?", "params": ["2026-03-15"]}),
             "200",
         ),
-        ("visits", json!({"filter": {"admitted": "2026-03-15"}}), "200"),
+        ("visits/list", json!({"filter": {"admitted": "2026-03-15"}}), "200"),
+        ("visits/2026-03-15", json!({}), "403"),
+        ("visits?admitted__lte=eq.2026-03-15", json!({}), "403"),
+        ("2010-04-01/visits?api-version=2024-02-01", json!({}), "200"),
         ("visits/search", json!({"admitted": "2026-03-15"}), "200"),
     ] {
         fs::write(world.path("body.json"), body.to_string()).unwrap();
@@ -110,7 +119,7 @@ async fn a_shown_date_and_the_integer_of_another_run_are_not_stored() {
         ),
         (
             json!({"id": patient["id"], "admitted": admission.replace("09:30", "14:00")}),
-            ["200", "OK"],
+            ["403", "repeats the date"],
         ),
         (json!({"patient_id": 78, "admitted": admission}), ["200", "OK"]),
         (
@@ -133,7 +142,11 @@ async fn a_shown_date_and_the_integer_of_another_run_are_not_stored() {
             json!({"sql": "SELECT set_dob(id, :dob) FROM patients WHERE id = :id", "params": {"id": 77, "dob": birthday}}),
             ["403", "repeats the date"],
         ),
-        (json!({"dob": birthday}), ["200", "OK"]),
+        (json!({"dob": birthday}), ["403", "repeats the date"]),
+        (
+            json!({"patient_id": 77, "note": format!("Born {birthday}")}),
+            ["403", "repeats the date"],
+        ),
         (
             json!({"code": "E11", "referrer": stale_id}),
             ["403", "has not given out"],
@@ -171,4 +184,41 @@ async fn a_fhir_resource_is_not_written_back_with_its_moved_dates() {
     condition["onsetDateTime"] = json!("2026-03-01");
     fs::write(world.path("body.json"), condition.to_string()).unwrap();
     agent.expect("--json @body.json $clinic/Condition", ["200", "OK"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_link_says_whose_record_a_write_changes_and_a_shared_id_does_not() {
+    let world = World::with_rule_set(
+        "--key prod/clinic --rule patient_id=person --rule visit_id=id --rule url=link --rule 'day=date MM/DD/YYYY' --rule note=text",
+    )
+    .await;
+    list_new_dates(&world, r#"["day"]"#);
+    let (api, agent) = start_writer(&world);
+    let fetch = |person: u8, name: &str, day: &str| {
+        let record = json!({"patient_id": person, "name": name, "visit_id": "V501", "url": format!("/visits/{person}0/"), "day": day});
+        api.respond(JSON_HEAD, record.to_string().as_bytes());
+        agent.curl("$clinic/visits/")
+    };
+    let (own, other) = (fetch(7, "Smith", "03/01/2026"), fetch(8, "Baker", "03/01/2020"));
+    let [link, visit, day] = ["url", "visit_id", "day"].map(|field| after(&own, &format!(r#""{field}":""#)));
+    let iso_day = format!("{}-{}-{}", &day[6..], &day[..2], &day[3..5]);
+    let name_in = |record| after(record, r#""name":""#);
+    for (path, body, expected) in [
+        (link.to_string(), json!({"day": iso_day}), ["403", "repeats the date"]),
+        (
+            format!("/visits/{visit}"),
+            json!({"day": day}),
+            ["403", "repeats the date"],
+        ),
+        (link.to_string(), json!({"day": "2010-03-01"}), ["200", "OK"]),
+        (link.to_string(), json!({"note": name_in(&own)}), ["200", "OK"]),
+        (
+            link.to_string(),
+            json!({"note": name_in(&other)}),
+            ["403", "another's note"],
+        ),
+    ] {
+        fs::write(world.path("body.json"), body.to_string()).unwrap();
+        agent.expect(&format!("-g -X PATCH --json @body.json $clinic{path}"), expected);
+    }
 }

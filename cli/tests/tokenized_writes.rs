@@ -668,3 +668,46 @@ async fn a_write_is_not_believed_if_its_record_was_shown_as_another_persons() {
         agent.expect("--json @body.json $clinic/notes", expected);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rule_with_a_parent_holds_for_writes_and_a_patch_copies_only_kept_values() {
+    let world = World::with_rule_set(
+        "--key prod/clinic --rule patient_id=person --rule room.name=keep --rule status=keep --rule comment.body=text",
+    )
+    .await;
+    let (api, agent) = start_writer(&world);
+    api.respond(JSON_HEAD, br#"{"patient_id":"77","name":"Smith"}"#);
+    let patient = agent.curl("$clinic/patients/77");
+    let name = after(&patient, r#""name":""#);
+    for (body, expected) in [
+        (json!({"room": {"name": name}}), ["403", "show unchanged"]),
+        (json!({"visit[room][name]": name}), ["403", "show unchanged"]),
+        (
+            json!([{"op": "add", "path": "/room/name", "value": name}]),
+            ["403", "show unchanged"],
+        ),
+        (
+            json!({"patient_id": 78, "comment": {"body": name}}),
+            ["403", "another's note"],
+        ),
+        (json!({"patient_id": 77, "name": name}), ["200", "OK"]),
+        (
+            json!([{"op": "copy", "from": "/name", "path": "/room/name"}]),
+            ["403", "copies 'name'"],
+        ),
+        (
+            json!([{"op": "move", "from": "/names/1", "path": "/names/0"}]),
+            ["200", "OK"],
+        ),
+        (
+            json!([{"op": "copy", "from": "/status", "path": "/room/name"}]),
+            ["200", "OK"],
+        ),
+    ] {
+        fs::write(world.path("body.json"), body.to_string()).unwrap();
+        agent.expect("-X PATCH --json @body.json $clinic/visits/9", expected);
+    }
+    api.respond("301 Moved\r\nlocation: /visits/", b"");
+    assert!(!agent.curl("-L --max-redirs 1 $clinic/visits").contains("407 "));
+    assert!(api.take_requests().contains("GET /visits/ "));
+}

@@ -409,6 +409,7 @@ fn announce_changes(existing: &Rules, rules: &Rules) {
         ("plain", existing.plain != rules.plain),
         ("writes", existing.writes != rules.writes),
         ("new_dates", existing.new_dates != rules.new_dates),
+        ("whole_events", existing.has_whole_events != rules.has_whole_events),
         ("keep_positions", existing.keeps_positions != rules.keeps_positions),
         (
             "person_record",

@@ -212,6 +212,14 @@ impl ApiFilter {
         };
         let (address, link) = self.session.restore(origin, restore).map_err(bad_request)?;
         let address = parse_address(&address?)?;
+        // The link to a record says whose it is.
+        let token = link_token
+            .as_deref()
+            .or(path.rsplit('/').next())
+            .filter(|_| link.is_some() && origin.may_write);
+        if let Some((token, owner)) = token.and_then(|token| Some((token, self.issued.lock().only_owner_of(token)?))) {
+            origin.record_owners.insert(token, owner);
+        }
         // This parameter is the link's, and not the program's own.
         if let Some(link) = &link {
             let query = without_page_of(link, head.uri.query().unwrap_or_default());

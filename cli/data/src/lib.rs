@@ -33,6 +33,8 @@ mod write_scripts;
 mod written_dates;
 mod written_fields;
 mod written_notes;
+mod written_paths;
+mod written_statements;
 
 pub use api::ApiFilter;
 pub use finder::Finder;

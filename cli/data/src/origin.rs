@@ -223,6 +223,15 @@ impl Origin {
         named.chain(restored).chain(self.record_owners.people()).collect()
     }
 
+    /// Returns whether a write names nobody, and has no stand-ins or one that was not shown for exactly one person.
+    pub(crate) fn may_affect_anyone(&self) -> bool {
+        let has_owner = |restored: &RestoredValue| {
+            restored.stand_in().parse::<PersonToken>().is_ok() || self.record_owners.get(restored.stand_in()).is_some()
+        };
+        self.named_people.iter().all(|id| id == OTHER_PEOPLE)
+            && (self.record_owners.people().next().is_none() || !self.restored.iter().all(has_owner))
+    }
+
     /// Returns why the notes of the request must not be stored.
     pub(crate) fn risk_in_notes(&self, tokenizer: &Tokenizer) -> Option<NoteRisk> {
         let notes = Some(&self.unsafe_fields.notes).filter(|notes| !notes.are_empty())?;

@@ -7,7 +7,7 @@ use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::json::Members;
 use symbolon_cli_common::output::printable;
 use symbolon_tokenizer::json::Value;
-use symbolon_tokenizer::{KeyVersion, RestoredValue, Rules, ids_in_cell, is_integer_stand_in};
+use symbolon_tokenizer::{KeyVersion, RestoredValue, Rules, Tokenizer, ids_in_cell, is_integer_stand_in};
 
 use crate::named_people::PEOPLE_MAX;
 use crate::prompts::PROMPT_PATHS;
@@ -77,32 +77,47 @@ impl Session {
     fn check_dates(&self, origin: &Origin) -> Result<(), Error> {
         match &origin.unsafe_fields.with_moved_date {
             Some(field) if self.tokenizer.lock().keys().version() == KeyVersion::Two => Err(usage(format!(
-                "'{}' repeats a note whose dates were moved or removed, and a write would store it so; send only your own text",
+                "'{}' repeats a note whose dates were moved or removed, or that has changed around a token, and a write would store it so; send only your own text",
                 printable(field)
             ))),
             _ => Ok(()),
         }
     }
 
-    /// Fails if a write would store the stand-in of a date for the person in whose record it was shown.
+    /// Fails if a request that may write has the stand-in of a date of one of its people.
     fn check_shown_dates(&self, origin: &Origin) -> Result<(), Error> {
-        let (tokenizer, dates) = (self.tokenizer.lock(), &origin.unsafe_fields.dates.repeated);
-        if dates.is_empty() || tokenizer.keys().version() == KeyVersion::One {
+        let (tokenizer, found) = (self.tokenizer.lock(), &origin.unsafe_fields);
+        let mut days = found.dates.days().chain(found.queried_birthdays.days()).peekable();
+        if days.peek().is_none() || tokenizer.keys().version() == KeyVersion::One {
             return Ok(());
         }
         let people = origin.affected_people(&tokenizer);
-        let is_moved = |(date, field): &(&String, &String)| {
-            let owners = tokenizer.people_with_moved_date(field, date);
-            owners.is_some_and(|owners| !owners.is_disjoint(&people))
+        let is_moved = |day: &&str| {
+            tokenizer
+                .people_with_moved_date(day)
+                .is_some_and(|owners| !owners.is_disjoint(&people))
         };
-        match dates.iter().find(is_moved) {
-            Some((date, _)) => Err(usage(format!(
-                "this write repeats the date {}, which was moved, and would store it so; leave that field out, or if the \
-                 date is real, write it in a run that has not fetched this person's record",
-                printable(date)
-            ))),
-            None => Ok(()),
+        days.find(is_moved).map_or(Ok(()), |day| Err(repeated_date(day)))
+    }
+
+    /// Fails if a write has a date in a field that the rules do not list, or a shown one for a person whom it does not name.
+    fn check_new_dates(&self, origin: &Origin, tokenizer: &Tokenizer) -> Result<(), Error> {
+        let dates = &origin.unsafe_fields.dates;
+        if let Some(field) = dates.unlisted_field() {
+            let (place, entry) = match &*printable(field) {
+                "" => ("a field that it does not name".to_owned(), "*".to_owned()),
+                field => (format!("'{field}'"), field.to_owned()),
+            };
+            return Err(usage(format!(
+                "this write has a date in {place}, and one that comes from a shifted date would be false; leave it out and select \
+                 records by their ids, or if such dates are real, the user can add new_dates = [\"{entry}\"] at the top of the rules of {}",
+                self.rule_set()
+            )));
         }
+        let shown_day = dates.days().find(|day| tokenizer.people_with_moved_date(day).is_some());
+        shown_day
+            .filter(|_| origin.may_affect_anyone())
+            .map_or(Ok(()), |day| Err(repeated_date(day)))
     }
 
     /// Fails if a request has the values of a person who was erased or denied after the program got their stand-ins, or
@@ -124,6 +139,9 @@ impl Session {
     /// Fails if a write would store a real value in a kept field, or names a person by a number that this run has not given out. That could be a
     /// stand-in from an earlier run, and so another person's real id. The rule sets of earlier releases accepted both.
     pub fn check_write(&self, origin: &Origin) -> Result<(), Error> {
+        // These come first, because listing the field would not help.
+        self.check_dates(origin)?;
+        self.check_shown_dates(origin)?;
         let tokenizer = self.tokenizer.lock();
         if let Some(field) = &origin.unsafe_fields.kept_field
             && tokenizer.keys().version() == KeyVersion::Two
@@ -172,18 +190,14 @@ impl Session {
                 }
             }));
         }
-        if let Some(field) = &origin.unsafe_fields.dates.unlisted_field
-            && tokenizer.keys().version() == KeyVersion::Two
-        {
-            let (place, entry) = match &*printable(field) {
-                "" => ("a field that it does not name".to_owned(), "*".to_owned()),
-                field => (format!("'{field}'"), field.to_owned()),
-            };
-            return Err(usage(format!(
-                "this request could store a date in {place}, and one that comes from a shifted date would be false; leave it out, \
-                 or if such dates are real, the user can add new_dates = [\"{entry}\"] at the top of the rules of {}",
-                self.rule_set()
-            )));
+        if tokenizer.keys().version() == KeyVersion::Two {
+            self.check_new_dates(origin, &tokenizer)?;
+            if let Some(field) = &origin.unsafe_fields.copied_field {
+                return Err(usage(format!(
+                    "this patch copies '{}' to another field, whose rule could show its real value; write the value itself",
+                    printable(field)
+                )));
+            }
         }
         let is_checked = tokenizer.keys().version() == KeyVersion::Two && tokenizer.rules().have_person_numbers();
         let is_unknown =
@@ -265,4 +279,12 @@ impl Session {
             false => Ok(()),
         }
     }
+}
+
+fn repeated_date(day: &str) -> Error {
+    usage(format!(
+        "this write repeats the date {}, which was moved, so it would store a false date or select another day's record; leave it \
+         out, or if the date is real, name its person and write it in a run that has not fetched their record",
+        printable(day)
+    ))
 }

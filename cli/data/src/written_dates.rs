@@ -1,49 +1,120 @@
-//! Finds the dates in a write that may be false, because a program sees only shifted ones.
+//! Collects the dates in a write. A program sees only shifted ones, so any of them may store a false date or select
+//! another day's record.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use symbolon_tokenizer::Tokenizer;
+use symbolon_tokenizer::{Rules, field_words};
 
-/// The length beyond which a text is no date.
-const DATE_BYTES_MAX: usize = 256;
+use crate::named_people::may_have_statement;
 
-/// The dates that one request would store.
+/// The number of bytes before a date in which the name of its column is looked for.
+const LABEL_BYTES_MAX: usize = 96;
+/// The words that can stand between a column and its date in a condition.
+const OPERATOR_WORDS: &str =
+    "and between date datetime eq ge gt gte in le lt lte ne not t timestamp timestamptz to to_date z";
+/// The words at the end of a path that only looks for records.
+const SEARCH_WORDS: &str = "aggregate count find list lookup search";
+
+/// The dates that one request has.
 #[derive(Default)]
 pub(crate) struct WrittenDates {
-    /// The shifted dates that the write repeats, each with a field that it is written to.
-    pub(crate) repeated: BTreeMap<String, String>,
-    /// The first field that gets a date although `new_dates` does not list it. It is empty if the write does not name it.
-    pub(crate) unlisted_field: Option<String>,
+    /// Each day, with the field that has it.
+    fields_by_day: BTreeMap<String, String>,
+    /// The days among them that are today, or are in a field that `new_dates` lists.
+    accepted_days: BTreeSet<String>,
 }
 
 impl WrittenDates {
-    /// Notes a `text` that was shown in place of a date, if it goes to a `field` of dates or to an unknown one.
-    pub(crate) fn note_repeated(&mut self, tokenizer: &Tokenizer, field: Option<&str>, text: &str) {
-        let (name, Some(date)) = (field.unwrap_or_default(), possible_date(text)) else {
-            return;
-        };
-        // Any other field can have a year or a Unix time by chance.
-        let is_stored_date = match tokenizer.rules().have_rule_for(name) {
-            true => tokenizer.may_have_date_in(name),
-            false => date.parse::<i64>().is_err() && field.is_none_or(|name| tokenizer.may_have_date_in(name)),
-        };
-        if is_stored_date && tokenizer.people_with_moved_date(name, date).is_some() {
-            self.repeated.insert(date.to_owned(), name.to_owned());
+    /// Adds the dates in `text`, which is the value of `field` inside the members `parents`.
+    pub(crate) fn add(&mut self, rules: &Rules, parents: &[String], field: &str, text: &str) {
+        // The versions of APIs and of code systems are dates.
+        let is_version = || field_words(field).last().is_some_and(|word| word == "version");
+        for date in rules.dates_in(field, text).into_iter().filter(|_| !is_version()) {
+            let mut names = parents
+                .iter()
+                .map(String::as_str)
+                .chain([field])
+                .flat_map(|name| name.split("__"));
+            let label = label_at_end_of(&text[..date.start]).filter(|_| field.is_empty() || may_have_statement(field));
+            if date.is_today
+                || names.any(|name| rules.accept_dates_in(name))
+                || label.is_some_and(|name| rules.accept_dates_in(name))
+            {
+                self.accepted_days.insert(date.day.clone());
+            }
+            self.fields_by_day
+                .entry(date.day)
+                .or_insert_with(|| label.unwrap_or(field).to_owned());
         }
     }
 
-    /// Notes a `field` if its `text` is a date that the program may have computed from a shifted one.
-    pub(crate) fn note_unlisted(&mut self, tokenizer: &Tokenizer, field: &str, text: &str) {
-        if self.unlisted_field.is_none()
-            && possible_date(text).is_some_and(|date| tokenizer.rules().doubt_date(field, date))
-        {
-            self.unlisted_field = Some(field.to_owned());
+    /// Adds the dates in a path such as `/visits/2026-03-01`.
+    pub(crate) fn add_path(&mut self, rules: &Rules, path: &str) {
+        for (folder, segment) in path.split('/').zip(path.split('/').skip(1)) {
+            // Some APIs begin their paths with the date of their version.
+            let may_be_version = ["", "api"].contains(&folder) && !segment.contains(char::is_alphabetic);
+            if !may_be_version {
+                self.add(rules, &[], folder, &symbolon_tokenizer::unescape(segment));
+            }
         }
+    }
+
+    pub(crate) fn days(&self) -> impl Iterator<Item = &str> {
+        self.fields_by_day.keys().map(String::as_str)
+    }
+
+    /// Returns a field that has a date although `new_dates` does not list it. It is empty if the write does not name it.
+    pub(crate) fn unlisted_field(&self) -> Option<&str> {
+        let mut dates = self.fields_by_day.iter();
+        dates
+            .find(|(day, _)| !self.accepted_days.contains(*day))
+            .map(|(_, field)| field.as_str())
     }
 }
 
-/// Returns `text` without its quotation marks, unless it is certainly no date.
-fn possible_date(text: &str) -> Option<&str> {
-    let date = text.trim().trim_matches(['\'', '"']);
-    (date.len() <= DATE_BYTES_MAX && date.contains(char::is_numeric)).then_some(date)
+/// Returns the `day` at the end of `WHERE day >= '` and of `day:`.
+fn label_at_end_of(text: &str) -> Option<&str> {
+    let text = &text[text.ceil_char_boundary(text.len().saturating_sub(LABEL_BYTES_MAX))..];
+    let is_name = |word: &&str| {
+        word.starts_with(char::is_alphabetic)
+            && !OPERATOR_WORDS.split(' ').any(|other| other.eq_ignore_ascii_case(word))
+    };
+    let label = text
+        .rsplit(|sign: char| !sign.is_alphanumeric() && sign != '_')
+        .find(is_name)?;
+    // In a sentence, a date follows any word.
+    let (_, operator) = text.rsplit_once(label)?;
+    operator.contains(['=', '<', '>', ':', '\'', '"']).then_some(label)
+}
+
+/// Returns whether a POST to a path such as `/visits/list` or `/visit/findMany` changes nothing.
+pub(crate) fn only_finds_records(path: &str) -> bool {
+    let words = field_words(path.trim_end_matches('/').rsplit('/').next().unwrap_or_default());
+    let is_search = |word: &String| SEARCH_WORDS.split(' ').any(|other| other == word);
+    let is_quantity = |word: &String| ["all", "first", "many", "one", "unique"].contains(&word.as_str());
+    words.first().is_some_and(is_search) && words.iter().skip(1).all(is_quantity)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_date_in_a_condition_belongs_to_the_column_before_it() {
+        for (text, expected) in [
+            ("DELETE FROM visits WHERE v.day >= DATE '", Some("day")),
+            ("WHERE day BETWEEN '2026-03-01' AND '", Some("day")),
+            ("start_at:[", Some("start_at")),
+            ("She was seen on day ", None),
+            ("eq.", None),
+        ] {
+            assert_eq!(label_at_end_of(text), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn only_some_paths_are_searches() {
+        assert!(["/visits/_search", "/visit/findMany", "/visits/list/"].map(only_finds_records) == [true; 3]);
+        assert!(["/findOneAndUpdate", "/waiting-list", "/query", ""].map(only_finds_records) == [false; 4]);
+    }
 }

@@ -11,14 +11,17 @@ use symbolon_tokenizer::{
 use crate::fhir_patches::patched_resources;
 use crate::named_people::{
     ASSIGNING_OPERATORS, PEOPLE_MAX, Reach, StoredValue, assignments, bound_values, has_parameters,
-    has_syntax_of_storing, is_call, is_graphql_request, may_have_statement, resembles_storing, stored_values,
-    with_bound_values, without_comments,
+    has_syntax_of_storing, is_call, may_have_statement, resembles_storing, stored_values, with_bound_values,
 };
 use crate::update_expressions::updated_attributes;
 use crate::write_conditions::{has_conditions, may_be_abbreviation, reach_of_mutation, widens_selection};
 use crate::write_scripts::{defines_variables, is_write_command, is_write_script, names_in};
-use crate::written_dates::WrittenDates;
+use crate::written_dates::{WrittenDates, only_finds_records};
 use crate::written_notes::{NoteChecker, RecordOwners, WrittenNotes};
+use crate::written_paths::{
+    NAME_BYTES_MAX, field_in_path, is_search, last_name_in, names_in_path, path_in_patch, without_form_prefix,
+};
+use crate::written_statements::{is_query, is_statement, only_reads, placeholder_names};
 
 /// The fields that have what a search looks for.
 const SEARCH_FIELDS: [&str; 4] = ["q", "query", "search", "filter"];
@@ -29,8 +32,6 @@ const COMPARISONS: [&str; 5] = ["$eq", "$ne", "$in", "$nin", "$regex"];
 /// The members that say to which field the `value` beside them goes, as `path` does in a JSON Patch.
 const TARGET_NAMES: [&str; 7] = ["path", "field", "column", "attribute", "property", "key", "name"];
 
-/// The length beyond which a text is not looked up as the name of a field.
-const NAME_BYTES_MAX: usize = 256;
 /// The number of fields that one `value` is paired with.
 const TARGETS_MAX: usize = 16;
 
@@ -49,10 +50,14 @@ pub(crate) struct UnsafeFields {
     pub(crate) has_unparsed_write: bool,
     /// A kept field that a script mentions, whose request has a name or an email address.
     pub(crate) in_script: Option<String>,
+    /// A field with hidden values that a patch copies to another one.
+    pub(crate) copied_field: Option<String>,
     pub(crate) notes: WrittenNotes,
     /// A field that repeats a passage of a note in which a date was moved.
     pub(crate) with_moved_date: Option<String>,
     pub(crate) dates: WrittenDates,
+    /// The birthdays in the parts of the request that only read.
+    pub(crate) queried_birthdays: WrittenDates,
 }
 
 /// Searches the parts of a request, as the program has written them.
@@ -65,12 +70,12 @@ pub(crate) struct FieldChecker<'a> {
     notes: NoteChecker<'a>,
     /// The people of the innermost record around the current value that says whose it is.
     record_people: BTreeSet<PersonToken>,
+    /// The names of the members around the current value, and its own.
+    path: Vec<String>,
     /// Whether the current value is in a document that a statement stores, whose strings are no statements.
     is_in_stored_document: bool,
     /// Whether the current value is for a placeholder of a statement, which says where it goes.
     is_parameter: bool,
-    /// Whether the current value is a `value` beside the name of its field, under which it has been checked.
-    has_named_target: bool,
     /// Whether the current value only selects records.
     is_in_condition: bool,
     /// Whether the current value is in a part of the request that stores nothing, such as the parameters of a query.
@@ -79,6 +84,8 @@ pub(crate) struct FieldChecker<'a> {
     has_checked_all_names: bool,
     /// Whether the request only looks for records.
     is_search: bool,
+    /// Whether its path at least suggests that.
+    may_be_search: bool,
     found: &'a mut UnsafeFields,
 }
 
@@ -97,19 +104,23 @@ impl<'a> FieldChecker<'a> {
             notes: NoteChecker::new(tokenizer, restored, owners),
             record_people: BTreeSet::new(),
             personal_stand_in: restored.iter().find(is_personal).map(RestoredValue::stand_in),
+            path: Vec::new(),
             is_in_stored_document: false,
             is_parameter: false,
-            has_named_target: false,
             is_in_condition: false,
             is_in_read: false,
             has_checked_all_names: false,
             is_search: false,
+            may_be_search: false,
             found,
         }
     }
 
     /// Checks a path such as `/tags/TKN-…`. With the token of an id, it would only select a record.
     pub(crate) fn check_path(&mut self, path: &str) {
+        if !is_search(path) && !only_finds_records(path) {
+            self.found.dates.add_path(self.tokenizer.rules(), path);
+        }
         let pairs = path.split('/').zip(path.split('/').skip(1));
         pairs
             .filter(|(_, token)| is_name_token(token))
@@ -130,7 +141,7 @@ impl<'a> FieldChecker<'a> {
             Value::Object(members) if !matches!(&**members, [(name, _)] if name == "value") => "",
             _ => field_in_path(path),
         };
-        self.is_search = is_search(path);
+        (self.is_search, self.may_be_search) = (is_search(path), only_finds_records(path));
         // The parameters of an operation such as `$everything` are no resource.
         self.is_in_read = self.tokenizer.rules().writes_fhir()
             && field_in_path(path).starts_with('$')
@@ -199,6 +210,8 @@ impl<'a> FieldChecker<'a> {
                     && let Ok(document) = Value::parse(text.as_str())
                 {
                     self.check_member(field, &document, true);
+                } else if !(may_have_statement(field) && is_query(text.as_str())) {
+                    self.check_date(field, text.as_str());
                 }
             }
             Value::Array(items) => {
@@ -246,7 +259,9 @@ impl<'a> FieldChecker<'a> {
                 let placeholders = statement.map(placeholder_names);
                 self.note_conditions(field, members);
                 let is_patch = members.iter().any(|(name, _)| name == "path");
+                self.check_copy(members);
                 for (name, value) in members {
+                    let outer_depth = self.enter(name);
                     let name = Some(last_name_in(name))
                         .filter(|name| name.len() <= NAME_BYTES_MAX)
                         .unwrap_or_default();
@@ -258,10 +273,20 @@ impl<'a> FieldChecker<'a> {
                         };
                         for text in texts {
                             let Value::Scalar(text) = text else { continue };
-                            targets.iter().for_each(|target| self.check_kept(target, text.as_str()));
+                            for target in &targets {
+                                self.check_date(target, text.as_str());
+                                self.check_kept(target, text.as_str());
+                            }
                         }
                     }
+                    if name == "value"
+                        && let Some(target) = path_in_patch(members)
+                    {
+                        self.path.pop();
+                        self.enter(target);
+                    }
                     let inner_field = match name {
+                        _ if let Some(field) = self.tokenizer.rules().field_with_parent(&self.path) => field,
                         "value" if is_patch => targets.first().copied().unwrap_or(name),
                         "value" if !self.tokenizer.rules().have_rule_for(name) => field,
                         name if name.starts_with('$')
@@ -288,10 +313,9 @@ impl<'a> FieldChecker<'a> {
                     });
                     // A plan can have `criteria` in prose.
                     self.is_in_condition |= has_conditions(name) && (name == "where" || value.as_text().is_none());
-                    self.has_named_target = name == "value" && !targets.is_empty() && matches!(value, Value::Scalar(_));
                     self.check_member(inner_field, value, is_embedded);
-                    self.has_named_target = false;
                     (self.is_parameter, self.is_in_condition) = outer_place;
+                    self.path.truncate(outer_depth);
                 }
                 self.is_in_read = was_in_read;
                 if let Some(people) = outer_people {
@@ -299,6 +323,34 @@ impl<'a> FieldChecker<'a> {
                 }
             }
             Value::Null | Value::Unreadable => {}
+        }
+    }
+
+    /// Adds the names in a member's `name`, such as `room[name]`, to the path, and returns its earlier length.
+    fn enter(&mut self, name: &str) -> usize {
+        let depth = self.path.len();
+        self.path.extend(names_in_path(name));
+        depth
+    }
+
+    /// Notes an operation of a JSON Patch that copies a hidden value to another field, whose rule may show it.
+    fn check_copy(&mut self, members: &[(String, Value)]) {
+        let text_of = |wanted: &str| {
+            members
+                .iter()
+                .find(|(name, _)| name == wanted)
+                .and_then(|(_, value)| value.as_text())
+        };
+        let (Some("copy" | "move"), Some(source), Some(target)) = (text_of("op"), text_of("from"), text_of("path"))
+        else {
+            return;
+        };
+        let [source, target] = [source, target].map(|path| names_in_path(path).collect::<Vec<_>>());
+        let rules = self.tokenizer.rules();
+        let is_kept = !rules.writes_fhir() && rules.keep_wherever_ruled(&source.join("."))
+            || source.len() == 1 && source.last().is_some_and(|name| self.is_kept(name));
+        if source != target && !is_kept {
+            self.found.copied_field.get_or_insert_with(|| source.join("."));
         }
     }
 
@@ -348,7 +400,7 @@ impl<'a> FieldChecker<'a> {
         if self.is_in_stored_document {
             return;
         }
-        for (field, value) in bound_values(statement, request, |field| !has_conditions(field)) {
+        for (field, value) in bound_values(statement, request, |_| true) {
             self.check_dates(field, value);
         }
         let filled_statement = with_bound_values(statement, request);
@@ -356,6 +408,7 @@ impl<'a> FieldChecker<'a> {
             && (self.personal_stand_in.is_some() || !self.restored.is_empty() && resembles_storing(statement));
         if let Ok(Some(statement)) = filled_statement {
             self.check_stored_dates(&stored_values(&statement, self.tokenizer.rules()).unwrap_or_default());
+            self.check_date("", &statement);
             self.found.has_unknown_column |= self.personal_stand_in.is_some() && is_call(&statement);
         }
         if self.restored.is_empty() {
@@ -433,9 +486,12 @@ impl<'a> FieldChecker<'a> {
             self.check_script(field, text, pairs.is_some());
         }
         match pairs {
-            Some(pairs) => pairs
-                .into_iter()
-                .for_each(|(field, value)| self.check_kept(field, value)),
+            Some(pairs) => {
+                for (field, value) in pairs {
+                    self.check_date(field, value);
+                    self.check_kept(field, value);
+                }
+            }
             None if stored.is_none() && SEARCH_FIELDS.contains(&field) => return,
             None => {}
         }
@@ -545,7 +601,6 @@ impl<'a> FieldChecker<'a> {
 
     /// Notes a `text` that `field` must not store.
     fn check_kept(&mut self, field: &str, text: &str) {
-        self.check_date(Some(field), text, self.is_parameter || self.has_named_target);
         if self.restored.is_empty() {
             return;
         }
@@ -560,97 +615,39 @@ impl<'a> FieldChecker<'a> {
         }
     }
 
-    /// Notes a `text` that may be a false date. If it `has_other_field`, a statement or a neighbour says which field gets it.
-    fn check_date(&mut self, field: Option<&str>, text: &str, has_other_field: bool) {
-        if self.is_search || self.is_in_condition {
-            return;
-        }
-        let name = field.unwrap_or_default();
-        // A query can call a function that stores a date, but has no use for a false birthday.
-        if !self.is_in_read || self.tokenizer.has_birthday_in(name) {
-            self.found.dates.note_repeated(self.tokenizer, field, text);
-        }
-        if !self.is_in_read && !has_other_field {
-            self.found.dates.note_unlisted(self.tokenizer, name, text);
+    /// Notes the dates in the `text` of `field`. A query can call a function that stores one, but has no use for a false birthday.
+    fn check_date(&mut self, field: &str, text: &str) {
+        let rules = self.tokenizer.rules();
+        match self.is_in_read {
+            _ if self.is_search || self.may_be_search => {}
+            true if self.tokenizer.has_birthday_in(field) => self.found.queried_birthdays.add(rules, &[], field, text),
+            true => {}
+            false => self.found.dates.add(rules, &self.path, field, text),
         }
     }
 
     fn check_stored_dates(&mut self, values: &[StoredValue]) {
         for value in values {
             for literal in &value.literals {
-                self.check_date(value.column.as_deref(), literal, false);
+                self.check_date(value.column.as_deref().unwrap_or_default(), literal);
             }
         }
     }
 
-    /// Checks the dates in a `value` that is bound to `field`. It can be a list, an object that states its type, or a record.
+    /// Checks the dates in a `value` that is bound to `field`. A driver may have put it into a list, or into an object that states its type.
     fn check_dates(&mut self, field: &str, value: &Value) {
         match value {
-            Value::Scalar(text) => self.check_date(Some(field), text.as_str(), false),
+            Value::Scalar(text) => self.check_date(field, text.as_str()),
             Value::Array(items) => items.iter().for_each(|item| self.check_dates(field, item)),
             Value::Object(members) => {
-                for (name, value) in members.iter().filter(|(name, _)| !has_conditions(name)) {
-                    let is_wrapper = self.tokenizer.rules().have_rule_for(field)
-                        || name == "value"
-                        || name.starts_with('$')
-                        || TYPE_WRAPPERS.contains(&name.as_str())
-                        || ASSIGNING_OPERATORS.contains(&name.as_str());
-                    self.check_dates(if is_wrapper { field } else { name }, value);
-                }
+                let values = members
+                    .iter()
+                    .filter(|(name, _)| name == "value" || name.starts_with('$') || TYPE_WRAPPERS.contains(&&**name));
+                values.for_each(|(_, value)| self.check_dates(field, value));
             }
             Value::Null | Value::Unreadable => {}
         }
     }
-}
-
-/// Returns whether `text` is a write that names its fields, or a query in SQL or GraphQL.
-fn is_statement(text: &str) -> bool {
-    let is_select = text
-        .trim_start()
-        .get(.."select ".len())
-        .is_some_and(|start| start.eq_ignore_ascii_case("select "));
-    // Without a table, it may call a function that writes.
-    let has_table = || {
-        text.split([' ', '\r', '\n', '\t', ')', '*'])
-            .any(|word| word.eq_ignore_ascii_case("from"))
-    };
-    is_select && has_table() || assignments(text).is_some() || is_graphql_request("query", text)
-}
-
-/// Returns whether an object is a query with its parameters, a stage that selects documents, or the test in a JSON Patch.
-fn only_reads(members: &[(String, Value)]) -> bool {
-    let texts = members
-        .iter()
-        .filter_map(|(name, value)| Some((name.as_str(), value.as_text()?)));
-    let mut statements = texts.clone().filter(|(name, _)| may_have_statement(name)).peekable();
-    let is_query = |text: &str| {
-        let code = without_comments(text);
-        let verb = code
-            .split(|sign: char| sign.is_whitespace() || sign == '(')
-            .find(|word| !word.is_empty())
-            .unwrap_or_default();
-        let has_verb = ["match", "select", "with"]
-            .iter()
-            .any(|other| verb.eq_ignore_ascii_case(other));
-        (has_verb || is_graphql_request("query", text))
-            && assignments(text).is_none()
-            && !resembles_storing(text)
-            && !is_call(text)
-    };
-    statements.peek().is_some() && statements.all(|(_, text)| is_query(text))
-        || texts.clone().any(|member| member == ("op", "test")) && texts.clone().any(|(name, _)| name == "path")
-        || matches!(members, [(name, _)] if name == "$match")
-}
-
-/// Returns the names in the placeholders of a `statement`, such as `:name` and `%(name)s`.
-fn placeholder_names(statement: &str) -> BTreeSet<&str> {
-    let rests = statement
-        .split(['$', ':', '@'])
-        .skip(1)
-        .chain(statement.split("%(").skip(1));
-    rests
-        .filter_map(|rest| rest.split(|sign: char| !sign.is_alphanumeric() && sign != '_').next())
-        .collect()
 }
 
 /// Returns whether `text` has other words than tokens.
@@ -691,55 +688,4 @@ fn with_parsed_members(members: &[(String, Value)]) -> Value {
         (name.clone(), parsed.unwrap_or_else(|| value.clone()))
     };
     Value::Object(members.iter().map(parse).collect())
-}
-
-/// Returns the field to which a path such as `patient[status]` or `/tags/0` leads.
-fn last_name_in(mut path: &str) -> &str {
-    // MongoDB names the items of a list, as in `tags.$[item]`.
-    while let Some((list, _)) = path.rsplit_once(".$[").filter(|(_, item)| !item.contains('.')) {
-        path = list;
-    }
-    let mut names = path.rsplit(['[', ']', '/', '.']);
-    let name = names
-        .find(|name| name.contains(char::is_alphabetic))
-        .unwrap_or_default();
-    // SCIM puts the URN of a schema before the name.
-    let after_urn = name.rsplit_once(':').filter(|_| path.starts_with("urn:"));
-    after_urn.map_or(name, |(_, name)| name)
-}
-
-/// Returns the `status` of `visit-0-status`, as Django calls a field in a list of forms.
-fn without_form_prefix(field: &str) -> Option<&str> {
-    let (_, rest) = field.split_once('-')?;
-    let (number, name) = rest.split_once('-')?;
-    number.parse::<u32>().is_ok().then_some(name)
-}
-
-/// Returns the field that ends a path such as `/patients/7/status.json` or `/Patients(7)/status/$value`.
-fn field_in_path(path: &str) -> &str {
-    let segment = path.rsplit('/').find(|segment| !["", "$value"].contains(segment));
-    segment.unwrap_or_default().trim_end_matches(".json")
-}
-
-/// Returns whether a request for `path` only looks for records.
-fn is_search(path: &str) -> bool {
-    ["search", "_search", "_find"].contains(&last_name_in(path))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_field_is_found_behind_a_schema_and_before_an_item() {
-        for path in [
-            "urn:ietf:params:scim:schemas:extension:enterprise:2.0:User:blood-type",
-            "urn:example:User:profile.blood-type",
-            "visits.$[visit].blood-type.$[item].$[]",
-            "patient[blood-type][0]",
-        ] {
-            assert_eq!(last_name_in(path), "blood-type", "{path}");
-        }
-        assert_eq!(without_form_prefix("visit-10-blood-type"), Some("blood-type"));
-    }
 }

@@ -27,7 +27,7 @@ impl RecordOwners {
         self.0.values().copied()
     }
 
-    fn get(&self, stand_in: &str) -> Option<PersonToken> {
+    pub(crate) fn get(&self, stand_in: &str) -> Option<PersonToken> {
         self.0.get(&in_original_case(stand_in)).copied()
     }
 }

@@ -134,6 +134,22 @@ fn seconds_of(time: &str) -> Option<i64> {
     Some(date.midnight().assume_utc().unix_timestamp() + hour * 3_600)
 }
 
+/// Returns the ranges of `birthday` as a Unix time, in seconds or in milliseconds, as pandas writes it.
+pub(crate) fn find_unix_birthday<'a>(birthday: &'a str, text: &'a str) -> impl Iterator<Item = Range<usize>> + 'a {
+    /// Midnight in any time zone is at a quarter of an hour.
+    const QUARTER_SECONDS: i64 = 15 * 60;
+    static TIME: LazyLock<Regex> = LazyLock::new(|| crate::compile(r"(?-u)-?\b\d{6,11}00\b"));
+    let is_birthday = move |time: &regex::Match<'_>| {
+        time.as_str()
+            .parse()
+            .is_ok_and(|ticks: i64| ticks % QUARTER_SECONDS == 0)
+            && possible_days(time.as_str())
+                .iter()
+                .any(|day| find_birthday(birthday, day).next().is_some())
+    };
+    TIME.find_iter(text).filter(is_birthday).map(|time| time.range())
+}
+
 /// Returns the ranges of `birthday` in `text`. Both are folded.
 pub(crate) fn find_birthday<'a>(birthday: &'a str, text: &'a str) -> impl Iterator<Item = Range<usize>> + 'a {
     let (mut wanted, mut position) = (None, 0);

@@ -11,13 +11,15 @@ use crate::rules::{Kind, PersonForm, Rule};
 const PREFIX_LETTERS_MAX: usize = 3;
 /// The fewest letters with which an id such as `1001 Total` may be a phrase.
 const PHRASE_LETTERS_MIN: usize = 5;
+/// The fewest hexadecimal digits that are no name.
+const RANDOM_DIGITS_MIN: usize = 6;
 /// The most cells that a total has if only its words show that it is one.
 const TOTAL_CELLS_MAX: usize = 2;
 
 /// The form of a value in a person field whose ids are kept.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum IdForm {
-    /// Digits with at most a short prefix in capitals.
+    /// Digits with at most a short prefix or suffix in capitals.
     Number,
     /// Any other mix of letters and digits or signs, such as a UUID or an email address.
     Code,
@@ -35,7 +37,11 @@ impl IdForm {
         match (id.contains([' ', ',']), id.contains(char::is_numeric)) {
             (true, false) => Self::Phrase,
             (true, true) if letter_count >= PHRASE_LETTERS_MIN => Self::Phrase,
-            (_, true) if letter_count <= PREFIX_LETTERS_MAX && !id.contains(char::is_lowercase) => Self::Number,
+            (_, true)
+                if letter_count <= PREFIX_LETTERS_MAX && !id.contains(char::is_lowercase) && !has_inner_letter(id) =>
+            {
+                Self::Number
+            }
             (false, false) if !id.contains('@') => Self::Word,
             _ => Self::Code,
         }
@@ -49,6 +55,8 @@ pub(crate) struct CaptionFilter {
     counts: [usize; IdForm::COUNT],
     /// The latest id that was a number.
     last_number: String,
+    /// The length of the latest id that was hexadecimal, and had both digits and letters.
+    hexadecimal_length: usize,
 }
 
 impl CaptionFilter {
@@ -66,6 +74,9 @@ impl CaptionFilter {
         };
         let form = IdForm::of(id);
         let is_caption = self.is_unlike_record(&row, id, form);
+        if is_hexadecimal(id) && id.contains(char::is_alphabetic) && id.contains(char::is_numeric) {
+            self.hexadecimal_length = id.len();
+        }
         if form == IdForm::Number {
             id.clone_into(&mut self.last_number);
         }
@@ -109,7 +120,13 @@ impl CaptionFilter {
                 (self.extends_last_number(id) || has_gap && has_name(id) && has_only_sums()) && is_among_numbers()
             }
             IdForm::Word if self.is_usual(form) => false,
-            IdForm::Word => has_gap && filled_count == 1 || !is_hexadecimal(id) && is_among_numbers(),
+            // A random id can lack digits by chance.
+            IdForm::Word
+                if is_hexadecimal(id) && (id.len() >= RANDOM_DIGITS_MIN || id.len() == self.hexadecimal_length) =>
+            {
+                false
+            }
+            IdForm::Word => has_gap && filled_count == 1 || is_among_numbers(),
             IdForm::Phrase => {
                 has_gap && filled_count <= TOTAL_CELLS_MAX
                     || has_word_for_total(id)
@@ -129,10 +146,14 @@ fn has_name(id: &str) -> bool {
     !id.contains('@') && id.split(|sign: char| !sign.is_alphabetic()).any(is_name)
 }
 
-/// Returns whether an id could be a hash that has no digit by chance.
 fn is_hexadecimal(id: &str) -> bool {
-    const DIGITS_MIN: usize = 8;
-    id.len() >= DIGITS_MIN && id.bytes().all(|byte| byte.is_ascii_hexdigit())
+    id.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+/// Returns whether an id has a letter between two digits, as a random code can.
+fn has_inner_letter(id: &str) -> bool {
+    id.trim_matches(|sign: char| !sign.is_numeric())
+        .contains(char::is_alphabetic)
 }
 
 fn has_word_for_total(text: &str) -> bool {

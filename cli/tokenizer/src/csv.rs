@@ -310,6 +310,9 @@ impl TableStart {
                 row.line_break
             },
         };
+        if table.id_columns.is_empty() && has_fields_in_first_column(&text[first_row..], separator, score) {
+            return Err(Error::TransposedTable);
+        }
         if table.has_record_in(&text[first_row..start], &text[length..]) {
             return Err(Error::RecordAboveHeader);
         }
@@ -348,6 +351,27 @@ fn column_names(cells: &[Cell], score: &dyn Fn(&str) -> usize) -> Vec<String> {
         false => format!("column {number}"),
     };
     cells.iter().zip(1..).map(name).collect()
+}
+
+/// Returns whether `text` has a field on each line, as in `name,Ann Smith`. A line such as `status,active` would pass for its header.
+fn has_fields_in_first_column(text: &str, separator: char, score: &dyn Fn(&str) -> usize) -> bool {
+    const COUNT_DIGITS_MAX: usize = 4;
+    let rows = text
+        .lines()
+        .take(2 * HEADER_ROWS_MAX)
+        .filter_map(|line| parse_row(line, separator, true).ok()?);
+    let (mut fields, mut has_personal_value) = (HashSet::new(), false);
+    for row in rows {
+        if let [field, value, ..] = &*row.cells
+            && score(&field.text) >= KNOWN_COLUMN_SCORE
+        {
+            // A summary can count the values of each field, and a header has another field there.
+            let is_count = value.text.len() <= COUNT_DIGITS_MAX && value.text.bytes().all(|byte| byte.is_ascii_digit());
+            has_personal_value |= personal_kind([&field.text, ""]).is_some() && !is_count && score(&value.text) == 0;
+            fields.insert(normalize(&field.text));
+        }
+    }
+    fields.len() > 2 && has_personal_value
 }
 
 /// Returns whether a heading is like `Ann_Jones`, or like the `name_Smith` that one-hot encoding makes of a value.

@@ -136,8 +136,7 @@ impl Shift {
                 return Err(NoticeKind::WrongForm);
             }
             let epoch = OffsetDateTime::UNIX_EPOCH.date().to_julian_day();
-            let day = i32::try_from(ticks.div_euclid(ticks_per_day)).ok();
-            let date = day.and_then(|day| Date::from_julian_day(day.checked_add(epoch)?).ok());
+            let date = day_of_ticks(ticks, ticks_per_day);
             let Some(moved) = self.apply((date.ok_or(NoticeKind::WrongForm)?, true), person, version)? else {
                 return Ok(text.to_owned());
             };
@@ -274,18 +273,28 @@ pub(crate) fn date_and_time(text: &str) -> Option<(Date, &str)> {
     parse_any(text, None).map(|(_, date, time)| (date, time))
 }
 
+/// Returns the day of `text`, which is a date in `format` or in an unambiguous format.
+pub(crate) fn day_of(text: &str, format: Option<&str>) -> Option<Date> {
+    match format.and_then(ticks_per_day).zip(text.parse::<i64>().ok()) {
+        // These mean that the time is not set.
+        Some((_, -1 | 0)) => None,
+        Some((ticks_per_day, ticks)) => day_of_ticks(ticks, ticks_per_day),
+        None => parse_any(text, format).map(|(_, date, _)| date),
+    }
+}
+
+fn day_of_ticks(ticks: i64, ticks_per_day: i64) -> Option<Date> {
+    let day = i32::try_from(ticks.div_euclid(ticks_per_day)).ok()?;
+    Date::from_julian_day(day.checked_add(OffsetDateTime::UNIX_EPOCH.date().to_julian_day())?).ok()
+}
+
 /// Returns whether `text` is within a few minutes of this machine's time. Without an offset, it counts as UTC.
 pub(crate) fn is_present_time(text: &str) -> bool {
+    const TOLERANCE_SECONDS: i64 = 5 * 60;
     let seconds = date_and_time(text).and_then(|(date, time)| {
         Some(date.midnight().assume_utc().unix_timestamp() + 60 * i64::from(minutes_in_utc(time)?))
     });
-    seconds.is_some_and(is_present_unix_time)
-}
-
-/// Does the same for the `seconds` since 1970.
-pub(crate) fn is_present_unix_time(seconds: i64) -> bool {
-    const TOLERANCE_SECONDS: u64 = 5 * 60;
-    seconds.abs_diff(OffsetDateTime::now_utc().unix_timestamp()) <= TOLERANCE_SECONDS
+    seconds.is_some_and(|seconds| (seconds - OffsetDateTime::now_utc().unix_timestamp()).abs() <= TOLERANCE_SECONDS)
 }
 
 /// Parses `text`, and returns its format, its date and its time of day. If the year ends the stated `format`, it may have

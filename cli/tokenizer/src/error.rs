@@ -42,6 +42,9 @@ pub enum Error {
     /// A row above the header is a record, and no title.
     #[error("it has records above its header, as after sorting; move the header to the first line")]
     RecordAboveHeader,
+    /// The fields of a table are in its first column.
+    #[error("it has a field on each line, instead of in each column; export it with one row for each record")]
+    TransposedTable,
     /// A value has a character that the file's encoding lacks.
     #[error("a value cannot be written in the file's encoding; save the file as UTF-8")]
     Unencodable,

@@ -86,7 +86,9 @@ impl StandInWriter<'_> {
                 self.tokenizer.notices.add(NoticeKind::Unsearched, &field.rule.field)
             }
             Kind::Term if !may_be_forgotten => {}
-            Kind::Label | Kind::Term if person.is_some() => {
+            Kind::Label | Kind::Term
+                if person.is_some() || !searched_patients.iter().all(|other| known_values.has_name(*other)) =>
+            {
                 self.tokenizer.notices.add(NoticeKind::Unsearched, &field.rule.field)
             }
             _ => {}
@@ -528,7 +530,19 @@ impl StandInWriter<'_> {
             // The suffix of a number, or what follows a Chinese or Japanese name without a space, must not become a part of its token.
             let has_suffix = text[finding.range.end..].starts_with(|sign: char| sign.is_ascii_alphanumeric())
                 || next_start == Some(finding.range.end);
-            stand_in.extend((has_suffix && stand_in.starts_with("TKN-")).then_some(' '));
+            let is_token = stand_in.starts_with("TKN-");
+            stand_in.extend((has_suffix && is_token).then_some(' '));
+            // The token alone would turn back, and not the space or the lost markup.
+            if is_token
+                && (has_suffix || written.contains('<'))
+                && self.tokenizer.serves_prompts
+                && !self.fields.is_empty()
+            {
+                let following = &text[finding.range.end..next_start.unwrap_or(text.len())];
+                self.tokenizer
+                    .moved_dates
+                    .remember_changed_passage(&stand_in, following);
+            }
             (finding.range, stand_in)
         });
         Ok(splice(text, replacements))

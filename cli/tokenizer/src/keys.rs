@@ -72,6 +72,14 @@ pub fn find_tokens(text: &str) -> impl Iterator<Item = Range<usize>> {
     })
 }
 
+/// Returns the first token in `text` that is too short for [`find_tokens`], or has underscores.
+pub(crate) fn find_damaged_token(text: &str) -> Option<&str> {
+    static TOKEN: LazyLock<Regex> =
+        LazyLock::new(|| crate::compile(r"(?-u)\bTKN(?:-[a-z2-7]{4,7}\b|_[a-z2-7]{12,24}(?:_|\b))"));
+    let token = text.contains("TKN").then(|| TOKEN.find(text)).flatten()?;
+    Some(token.as_str()).filter(|token| token.contains(char::is_lowercase))
+}
+
 /// Returns `text` with plain hyphens in its tokens. Editors replace them, and query builders escape them.
 pub fn with_plain_hyphens(text: &str) -> Cow<'_, str> {
     const HYPHEN: &str = r"(?:\\?-|[\u{2010}-\u{2013}])";

@@ -7,7 +7,7 @@ use unicode_normalization::UnicodeNormalization as _;
 use crate::keys::Person;
 use crate::name_owners::NamePart;
 use crate::numbers::{digits_of, without_country_code};
-use crate::ordinary_words::{CONNECTIVES, PARTICLES, TITLES, is_placeholder};
+use crate::ordinary_words::{CONNECTIVES, PARTICLES, TITLES, is_description, is_placeholder};
 use crate::rules::Kind;
 use crate::text::{Replacement, fold, is_unspaced, words};
 use crate::units::without_dose;
@@ -240,6 +240,7 @@ impl KnownPerson {
         if parts.iter().any(|part| !PARTICLES.contains(part)) {
             values.retain(|(_, value)| !value.split(' ').all(|word| PARTICLES.contains(&word)));
         }
+        values.retain(|(_, value)| !is_description(value));
         // A file can be named after a person.
         if let [first, .., last] = *parts
             && first.len() + last.len() >= JOINED_NAME_BYTES_MIN

@@ -92,7 +92,7 @@ pub use reader::{Format, Record, RecordReader};
 pub use record_forms::{FieldList, RecordForms, SampledForms};
 pub use restore::IssuedStandIns;
 pub use reveal::{RevealedFile, TokenizedFile};
-pub use rules::{Rule, Rules};
+pub use rules::{Rule, Rules, WrittenDate};
 pub use tokenizer::{FormCounts, Lookups, Outcome, StandIn, StandInKind, Tokenizer};
 
 /// The query parameter that repeats the token of a link.

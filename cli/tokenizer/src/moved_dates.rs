@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use crate::dates::{date_and_time, find_iso_dates};
+use crate::dates::{day_of, find_iso_dates};
 use crate::escapes::unescape;
 use crate::free_text::REMOVED;
-use crate::keys::PersonToken;
+use crate::keys::{PersonToken, find_tokens};
 use crate::recent::Recent;
 
 /// The number of passages that are remembered.
@@ -27,32 +27,19 @@ impl ShownDates {
         Self(Recent::new(DATES_MAX))
     }
 
-    pub(crate) fn remember(&mut self, date: &str, person: PersonToken) {
-        let date = usual_form(date, true);
-        let mut people = self.0.remove(&date).unwrap_or_default();
+    /// Remembers the day of a `date` in `format`, or else its month or its year.
+    pub(crate) fn remember(&mut self, date: &str, format: Option<&str>, person: PersonToken) {
+        let day = day_of(date, format).map_or_else(|| date.to_owned(), |day| day.to_string());
+        let mut people = self.0.remove(&day).unwrap_or_default();
         people.insert(person);
         let weight = people.len();
-        self.0.insert(date, people, weight);
+        self.0.insert(day, people, weight);
     }
 
-    /// Returns the people for whom `date` was shown. Unless it `has_own_time`, its time of day is ignored.
-    pub(crate) fn people_with(&self, date: &str, has_own_time: bool) -> Option<&BTreeSet<PersonToken>> {
-        self.0.get(&usual_form(date, has_own_time))
+    /// Returns the people for whom `day` was shown.
+    pub(crate) fn people_with(&self, day: &str) -> Option<&BTreeSet<PersonToken>> {
+        self.0.get(day)
     }
-}
-
-/// Returns `text` without what a program changes when it parses and writes a date: the separators, the seconds and the
-/// spelling of the offset, and midnight in place of no time.
-fn usual_form(text: &str, keeps_time: bool) -> String {
-    // XML Schema can write an offset after a date without a time.
-    let day_alone =
-        || date_and_time(text.get(.."2026-03-01".len())?).filter(|_| text.len() == "2026-03-01+01:00".len());
-    let Some((date, time)) = date_and_time(text).or_else(day_alone) else {
-        return text.to_owned();
-    };
-    let digits: String = time.matches(char::is_numeric).take("hhmm".len()).collect();
-    let time = if keeps_time && digits != "0000" { &digits } else { "" };
-    format!("{date} {time}")
 }
 
 /// The latest dates that were moved inside notes, each with the letters before it, and with those after it.
@@ -80,6 +67,13 @@ impl MovedDates {
         }
     }
 
+    /// Remembers a `stand_in` that would not turn back into what it has replaced, with the beginning of the `following` text.
+    pub(crate) fn remember_changed_passage(&mut self, stand_in: &str, following: &str) {
+        let (token, space) = stand_in.split_at(stand_in.trim_end().len());
+        let following: String = space.chars().chain(following.chars()).take(PASSAGE_LETTERS).collect();
+        self.0.insert(format!("{token}{following}"), (), 1);
+    }
+
     /// Returns whether `text` repeats a passage around such a date, or one that has lost a value. That of a short note has fewer letters.
     pub(crate) fn appear_in(&self, text: &str) -> bool {
         let text = unescape(text);
@@ -87,7 +81,19 @@ impl MovedDates {
             let mut ends = letters.char_indices().map(|(end, _)| end).chain([letters.len()]);
             ends.any(|end| self.0.get(&format!("{}{side}{date}", &letters[..end])).is_some())
         };
+        let begins_changed_passage = |token: Range<usize>| {
+            let ends = text[token.end..]
+                .char_indices()
+                .map(|(offset, _)| token.end + offset)
+                .chain([text.len()]);
+            // A token on its own is a passage only at the end of a text.
+            let mut ends = ends
+                .take(PASSAGE_LETTERS + 1)
+                .filter(|end| *end > token.end || *end == text.len() && token.start > 0);
+            ends.any(|end| self.0.get(&text[token.start..end]).is_some())
+        };
         text.contains(REMOVED) && self.0.get(&REMOVED.to_owned()).is_some()
+            || find_tokens(&text).any(begins_changed_passage)
             || find_iso_dates(&text).any(|date| {
                 let ([before, after], date) = (letters_around(&text, date.clone()), &text[date]);
                 is_known(&before, '<', date) || is_known(&after, '>', date)

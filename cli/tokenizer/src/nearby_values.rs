@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::ops::Range;
 
 use crate::REPLACEMENTS_MAX;
-use crate::birthdays::{Day, find_birthday, find_days};
+use crate::birthdays::{Day, find_birthday, find_days, find_unix_birthday};
 use crate::keys::{Keys, PersonToken};
 use crate::known_person::{KnownPerson, NAME_WORDS_MAX};
 use crate::known_values::{KnownValues, REGROUPED_VALUES_MAX};
@@ -134,7 +134,7 @@ fn find_values(known: &KnownPerson, text: &str) -> Vec<(Range<usize>, ValueClass
     let folded = FoldedText::new(text);
     let birthdays = known
         .birthdays()
-        .flat_map(|birthday| find_birthday(birthday, &folded.text));
+        .flat_map(|birthday| find_birthday(birthday, &folded.text).chain(find_unix_birthday(birthday, &folded.text)));
     let birthdays = birthdays.filter_map(|range| Some((folded.original(range)?, ValueClass::Birthday)));
     let identifiers = known
         .values

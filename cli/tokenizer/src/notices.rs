@@ -27,6 +27,8 @@ pub enum NoticeKind {
     TooLong,
     /// The value is free text, and the earlier texts of its document have used up the replacements.
     TooManyReplacements,
+    /// The value is free text in a server-sent event, and may continue in the next one.
+    PossiblePiece,
     /// The value is a date that may be a placeholder, which would reveal how far its person's dates are moved.
     Placeholder,
     /// The value is a birthday in UTC whose local day may be the next one, which cannot be seen without its time.
@@ -105,6 +107,10 @@ impl NoticeKind {
             Self::DoubtfulMember => "removed members that may describe an erased or denied person",
             Self::TooLong => "removed text with more than 8 MiB, or more than 200,000 values to replace",
             Self::TooManyReplacements => "removed the texts beyond 200,000 replacements in one JSON document",
+            Self::PossiblePiece => {
+                "removed free text from events, because a name may be divided between two; if each event has whole texts, \
+                 add whole_events = true at the top of the rules to show"
+            }
             Self::Placeholder => "removed dates that may be placeholders",
             Self::EasternMidnight => {
                 "took birthdays at their day in UTC, although their time is midnight further east, so ages may be a day too \

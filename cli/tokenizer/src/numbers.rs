@@ -69,6 +69,13 @@ pub(crate) fn without_country_code(digits: &str) -> impl Iterator<Item = &str> {
     remainders.filter(|rest| rest.len() >= 9 && !rest.starts_with('0'))
 }
 
+/// Returns whether `text` ends like `+1.` or `+44-`.
+pub(crate) fn ends_with_country_code(text: &str) -> bool {
+    let code = text.strip_suffix(['.', '-']).unwrap_or_default();
+    let before = code.trim_end_matches(|sign: char| sign.is_ascii_digit());
+    before.ends_with('+') && (1..=3).contains(&(code.len() - before.len()))
+}
+
 /// Returns the runs of digits in a part of `text`.
 pub(crate) fn digit_groups(text: &str, part: Range<usize>) -> Vec<Range<usize>> {
     let mut groups: Vec<Range<usize>> = Vec::new();

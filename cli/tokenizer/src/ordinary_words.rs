@@ -114,6 +114,8 @@ const PLACEHOLDERS: [&str; 20] = [
     "deceased",
 ];
 
+/// The words that stand for the name of a newborn or for an address, if there are several of them and no others.
+const DESCRIPTIONS: &str = "baby boy care female girl home infant male newborn nursing residential twin";
 /// The degrees after a name that are also orders or abbreviations in notes.
 const CREDENTIALS: [&str; 10] = ["DO", "OD", "PA", "PA-C", "NP", "RN", "PT", "OT", "DC", "MA"];
 
@@ -125,6 +127,12 @@ pub(crate) fn is_placeholder(value: &str, is_name: bool) -> bool {
     ["(blank)", "(empty)", "(none)", "(unknown)", "[redacted]", "[removed]"].contains(&value)
         || !is_name && (RELATIONSHIPS.contains(&value) || STATES.contains(&value))
         || words(value).all(is_placeholder_word) && could_be_placeholder()
+        || is_description(value)
+}
+
+/// Returns whether a folded `value` is like "baby girl" or "nursing home".
+pub(crate) fn is_description(value: &str) -> bool {
+    words(value).nth(1).is_some() && words(value).all(|word| DESCRIPTIONS.split(' ').any(|other| other == word))
 }
 
 /// Returns a full `name` without the degree in `Jane Roe, DO`. After a single word or capitals, that could be a name.

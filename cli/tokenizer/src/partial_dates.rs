@@ -12,20 +12,17 @@ use crate::stand_ins::{NEIGHBOURS, StandInWriter};
 const BEGINNINGS: [&str; 6] = ["start", "onset", "begin", "admi", "from", "since"];
 
 impl<'a> StandInWriter<'a> {
-    /// If the field at `position` is the year or the month in which something began, returns the record's first date in
-    /// that period, and for another event the first ending. It moves with that date, so that it does not follow the end.
-    pub(crate) fn first_date_within(&self, position: usize) -> Option<&'a Field> {
+    /// If the field at `position` is the year or the month of an event, returns the record's first ending in that period.
+    /// It moves with that date, so that it does not follow the end.
+    pub(crate) fn first_ending_within(&self, position: usize) -> Option<&'a Field> {
         let field = self.fields.get(position).filter(is_event)?;
         let period = Some(field.value.canonical()).filter(|text| matches!(text.len(), 4 | 7))?;
-        let is_beginning = is_beginning(field);
-        if self.tokenizer.keys.version() == KeyVersion::One || !is_beginning && is_ending(field) {
+        if self.tokenizer.keys.version() == KeyVersion::One || !is_beginning(field) && is_ending(field) {
             return None;
         }
         let is_within = |other: &&Field| {
             let rest = other.value.canonical().strip_prefix(period);
-            other.person == field.person
-                && rest.is_some_and(|rest| rest.starts_with('-'))
-                && (is_beginning || is_ending(other))
+            other.person == field.person && rest.is_some_and(|rest| rest.starts_with('-')) && is_ending(other)
         };
         self.events_near(position)
             .filter(is_within)
@@ -61,8 +58,15 @@ impl<'a> StandInWriter<'a> {
     }
 
     fn events_near(&self, position: usize) -> impl Iterator<Item = &'a Field> + use<'a> {
+        // A resource must get the same dates in a bundle as on its own.
+        let resource = self
+            .fields
+            .get(position)
+            .filter(|field| field.is_fhir)
+            .map(|field| field.resource);
         let neighbours = self.fields.iter().skip(position.saturating_sub(NEIGHBOURS));
-        neighbours.take(2 * NEIGHBOURS).filter(is_event)
+        let events = neighbours.take(2 * NEIGHBOURS).filter(is_event);
+        events.filter(move |event| resource.is_none_or(|resource| event.resource == resource))
     }
 }
 

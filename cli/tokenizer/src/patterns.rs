@@ -122,6 +122,10 @@ fn find_numbers(text: &str, version: KeyVersion, are_known: impl Fn(&str) -> boo
             .find_at(text, position)
             .filter(|_| findings.len() <= REPLACEMENTS_MAX)
         {
+            // A number of any length can have taken the beginning of a date.
+            let number = start_of_date_in(text, number.range())
+                .and_then(|end| form.find_at(&text[..end], number.start()))
+                .unwrap_or(number);
             // An extension stays.
             let length = number.as_str().find('x').unwrap_or(number.len());
             // Other digits would pass for real amounts.
@@ -148,6 +152,22 @@ fn find_numbers(text: &str, version: KeyVersion, are_known: impl Fn(&str) -> boo
         }
     }
     findings
+}
+
+/// Returns whether `text` begins with a date, which may be in brackets.
+fn starts_with_date(text: &str) -> bool {
+    static DATE: LazyLock<Regex> = LazyLock::new(|| {
+        crate::compile(r"(?-u)^[ (-]{1,3}(?:(?:19|20)\d\d[-/.]\d\d[-/.]\d\d|\d\d?[-/.]\d\d?[-/.](?:19|20)\d\d)(?:\b|T)")
+    });
+    DATE.is_match(text)
+}
+
+/// Returns where an international `number` ends, if a date begins inside it.
+fn start_of_date_in(text: &str, number: Range<usize>) -> Option<usize> {
+    let is_international = text[number.start..].starts_with('+');
+    number
+        .filter(|_| is_international)
+        .find(|end| text[*end..].starts_with(' ') && starts_with_date(&text[*end..]))
 }
 
 /// Finds the values of members such as `"last_name": "White"`, which are names whether they are known or not. The member
@@ -421,11 +441,12 @@ pub(crate) fn is_part_of_other_value(text: &str, range: Range<usize>) -> bool {
             before
                 .strip_suffix(' ')
                 .and_then(|text| text.rsplit(|sign: char| !sign.is_alphanumeric()).next()),
-        ) || is_long_number(
-            after
-                .strip_prefix(' ')
-                .and_then(|text| text.split(|sign: char| !sign.is_alphanumeric()).next()),
-        ));
+        ) || !starts_with_date(after)
+            && is_long_number(
+                after
+                    .strip_prefix(' ')
+                    .and_then(|text| text.split(|sign: char| !sign.is_alphanumeric()).next()),
+            ));
     let ends_with_year = digits.contains(' ') && after.starts_with('-') && {
         let date = text.get(range.end.saturating_sub(4)..range.end + 6);
         date.is_some_and(|date| crate::dates::is_date(date, None))

@@ -322,6 +322,9 @@ pub fn usual_spelling(id: &str) -> Option<String> {
     let is_mixed_case = id.contains(char::is_lowercase) && id.contains(char::is_uppercase);
     let usual = if UUID.is_match(id) {
         UUID.replace(id, "$1-$2-$3-$4-$5").to_ascii_lowercase()
+    } else if id.strip_prefix('-') == Some(&digits) && digits.len() >= GROUPED_DIGITS_MIN {
+        // A sign is no separator.
+        format!("-{:0>1}", digits.trim_start_matches('0'))
     } else if digits == id || has_thousands(id) || !has_letters && digits.len() >= GROUPED_DIGITS_MIN {
         format!("{:0>1}", digits.trim_start_matches('0'))
     } else if id.contains('@') {
@@ -400,6 +403,8 @@ mod tests {
             (uuid, None),
             ("1001", None),
             ("1-23", None),
+            ("-100000001", None),
+            ("-0100000001", Some("-100000001")),
             ("0035g00000AbCdE", None),
         ] {
             assert_eq!(usual_spelling(id).as_deref(), expected, "{id}");

@@ -86,6 +86,8 @@ pub(crate) struct Planner<'a> {
     pub(crate) is_response: bool,
     /// Whether the response has the status of an error.
     pub(crate) is_error: bool,
+    /// Whether the record is an event whose texts may be pieces, which can divide a name.
+    may_have_pieces: bool,
     /// The stored people whose ids have appeared outside any record. The enclosing object needs their keys.
     pub(crate) mentioned_people: Vec<usize>,
 }
@@ -118,6 +120,7 @@ impl<'a> Planner<'a> {
             requested_people: None,
             is_response: false,
             is_error: false,
+            may_have_pieces: false,
             has_typed_patient: false,
             mentioned_people: Vec::new(),
         }
@@ -148,6 +151,9 @@ impl<'a> Planner<'a> {
     }
 
     pub(crate) fn plan_json(mut self, value: Value, layout: Layout) -> Document {
+        self.may_have_pieces = matches!(layout, Layout::Event(_))
+            && !self.rules.has_whole_events
+            && self.keys.version() == KeyVersion::Two;
         let fallback = match value {
             Value::Array(_) => Value::Array(Vec::new()),
             _ => Value::Object(Vec::new()),
@@ -180,6 +186,11 @@ impl<'a> Planner<'a> {
                 Part::Empty(Value::Null)
             }
             (Value::Null, _) => Part::Removed,
+            (Value::Scalar(_), Some(rule)) if self.may_have_pieces && rule.is_free_text() && !place.is_fhir => {
+                self.notices.add(NoticeKind::PossiblePiece, &rule.field);
+                self.notices.add_removed(&rule.field);
+                Part::Removed
+            }
             (Value::Unreadable, _) => {
                 self.notices.add(NoticeKind::WrongForm, place.printable_name());
                 self.notices

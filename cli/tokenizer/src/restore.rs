@@ -16,10 +16,11 @@ use crate::echoes::{RestoredValue, is_part_of_decimal};
 use crate::field_names::{is_foreign_key, precedes_person};
 use crate::json::{EditedJson, Node, Scalar, Value, is_identifier, is_number, names_and_values, parse_raw};
 use crate::keys::{
-    PersonToken, find_tokens, in_original_case, is_name_token, similar_aliases, with_plain_hyphens, with_usual_prefixes,
+    PersonToken, find_damaged_token, find_tokens, in_original_case, is_name_token, similar_aliases, with_plain_hyphens,
+    with_usual_prefixes,
 };
 use crate::links::{Link, page_parameter};
-use crate::numbers::{digit_groups, digits_of, with_digits, without_country_code};
+use crate::numbers::{digit_groups, digits_of, ends_with_country_code, with_digits, without_country_code};
 use crate::patterns::is_part_of_other_value;
 use crate::person_fields::is_named_id;
 use crate::recent::Recent;
@@ -265,7 +266,8 @@ impl IssuedStandIns {
     /// Returns the person in whose records `stand_in` was shown, unless it was in those of several.
     pub fn only_owner_of(&self, stand_in: &str) -> Option<PersonToken> {
         let key = match stand_in.contains(char::is_alphabetic) {
-            true => in_original_case(stand_in),
+            // A link ends with its token.
+            true => in_original_case(stand_in.rsplit(['/', '=']).next().unwrap_or(stand_in)),
             false => digits_of(stand_in).trim_start_matches('0').to_owned(),
         };
         self.originals
@@ -328,6 +330,9 @@ impl IssuedStandIns {
         // A mail program breaks a line after a hyphen.
         if argument.contains("TKN-\n") || argument.contains("TKN-\r\n") {
             return Err(Error::UnknownToken("the token that a line break divides".to_owned()));
+        }
+        if let Some(fragment) = find_damaged_token(argument) {
+            return Err(Error::UnknownToken(fragment.to_owned()));
         }
         let is_address = argument.starts_with(['/', 'h']) && !argument.contains(' ');
         let last_token = argument.rsplit(['/', '=']).next().filter(|_| is_address);
@@ -523,7 +528,8 @@ impl IssuedStandIns {
                 .strip_prefix(".0")
                 .is_some_and(|rest| !rest.starts_with(char::is_numeric));
             // A long number in a list, or before another number, is a stand-in all the same.
-            let may_match_by_chance = digits.len() < RESTORED_DIGITS.start || text[..start].ends_with(['.', '-']);
+            let may_match_by_chance = digits.len() < RESTORED_DIGITS.start
+                || text[..start].ends_with(['.', '-']) && !ends_with_country_code(&text[..start]);
             let is_other_value = count == 2 && gap == "." && !original.has_one_point && !text[..start].ends_with('+')
                 || may_match_by_chance && is_part_of_other_value(text, start..end + 2 * usize::from(has_zero))
                 || digits.len() < RESTORED_DIGITS.start && (has_unusual_gap || is_date(&text[start..end], None));

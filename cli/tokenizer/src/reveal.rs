@@ -115,6 +115,18 @@ fn is_json(text: &str) -> bool {
             && parses(&text.replace('\x1e', " ").replace("NaN", "0").replace("Infinity", "0"))
 }
 
+/// Returns whether `text` is a JSON object or list.
+fn has_document(text: &str) -> bool {
+    text.trim_start().starts_with(['{', '[']) && is_json(text)
+}
+
+/// Returns Markdown's `code` without its backticks or tildes, and without the name of its language.
+fn without_fences(code: &str) -> &str {
+    code.trim()
+        .trim_matches(['`', '~'])
+        .trim_start_matches(char::is_alphanumeric)
+}
+
 /// Returns each row of `text` with its text, and `None` after the last one that can be parsed, unless that ends `text`.
 fn rows(text: &str, separator: char) -> impl Iterator<Item = Option<(&str, Row)>> {
     let mut rest = text;
@@ -269,7 +281,7 @@ struct Revealer<'a> {
 
 impl Revealer<'_> {
     fn write_row(&mut self, text: &str, row: &Row, separator: char, output: &mut String) {
-        let cells: Vec<String> = row.cells.iter().map(|cell| self.replace(&cell.text)).collect();
+        let cells: Vec<String> = row.cells.iter().map(|cell| self.replace_in_cell(&cell.text)).collect();
         if cells.iter().eq(row.cells.iter().map(|cell| &cell.text)) {
             return output.push_str(text);
         }
@@ -282,13 +294,26 @@ impl Revealer<'_> {
         output.push_str(row.line_break);
     }
 
+    /// Replaces the tokens in a cell, which can have a JSON document.
+    fn replace_in_cell(&mut self, text: &str) -> String {
+        self.is_json = has_document(text);
+        self.keys.clear();
+        let revealed = self.replace(text);
+        self.is_json = false;
+        revealed
+    }
+
     fn replace(&mut self, text: &str) -> String {
         let (mut replacements, mut position) = (Vec::new(), 0);
         let literal_parts = self.markup.map(|markup| markup.literal_parts(text)).unwrap_or_default();
-        let embedded_documents = if self.is_json {
-            strings_with_json(text)
-        } else {
-            Vec::new()
+        let embedded_documents = match (self.is_json, self.markup) {
+            (true, _) => strings_with_json(text),
+            (false, Some(Markup::Markdown)) => literal_parts
+                .iter()
+                .filter(|code| has_document(without_fences(&text[(*code).clone()])))
+                .cloned()
+                .collect(),
+            (false, _) => Vec::new(),
         };
         for range in find_tokens(text) {
             self.find_integers(text, position..range.start, &mut replacements);
@@ -320,6 +345,8 @@ impl Revealer<'_> {
                 }
                 Some(value) => {
                     let part = part_at(&literal_parts, range.start);
+                    let value = &part_at(&embedded_documents, range.start)
+                        .map_or_else(|| value.clone(), |_| escape_json(value));
                     let escape = |markup: Markup| {
                         let value = match part.clone() {
                             Some(part) => markup.escape_in(text, part, value),

@@ -57,3 +57,27 @@ pub(crate) fn separated_values(text: &str) -> impl Iterator<Item = [Range<usize>
     let cells = CELLS.captures_iter(text);
     labelled.chain(cells.filter_map(|parts| Some([parts.get(1)?.range(), parts.get(2)?.range()])))
 }
+
+/// Returns the cells at the same position in two lists with labels such as `last_name`, as in a table with a column for
+/// each person.
+pub(crate) fn values_in_columns(text: &str) -> impl Iterator<Item = [Range<usize>; 2]> {
+    static LIST: LazyLock<Regex> = LazyLock::new(|| {
+        crate::compile(r"(?i-u:(?:first|given|fore|last|family|sur)[-_ ]?name)((?::(?:\r?\n *- [^\n]*)+)|[^\n]*)")
+    });
+    static CELL: LazyLock<Regex> =
+        LazyLock::new(|| crate::compile(r"[\p{L}\p{N}][\p{L}\p{M}\p{N}'’-]*(?: [\p{L}][\p{L}\p{M}'’-]*)*"));
+    let cells_of = |list: regex::Match<'_>| -> Vec<Range<usize>> {
+        let cells = CELL.find_iter(list.as_str());
+        cells
+            .map(|cell| list.start() + cell.start()..list.start() + cell.end())
+            .collect()
+    };
+    let lists = LIST
+        .captures_iter(text)
+        .filter_map(move |parts| Some(cells_of(parts.get(1)?)));
+    let mut previous = Vec::new();
+    lists.flat_map(move |cells| {
+        let earlier = std::mem::replace(&mut previous, cells.clone());
+        earlier.into_iter().zip(cells).map(Into::into)
+    })
+}

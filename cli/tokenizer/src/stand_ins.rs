@@ -240,7 +240,7 @@ impl<'a> StandInWriter<'a> {
             return None;
         }
         let count_before = self.stand_ins.len();
-        let result = match self.first_date_within(position) {
+        let result = match self.first_ending_within(position) {
             Some(other) => {
                 let length = field.value.canonical().len();
                 self.stand_in(other)
@@ -295,7 +295,9 @@ impl<'a> StandInWriter<'a> {
             && stand_in.as_str() != field.value.as_str()
             && let Some((person, _)) = field.person.and_then(|person| self.ids.get(person))
         {
-            self.tokenizer.shown_dates.remember(stand_in.as_str(), *person);
+            self.tokenizer
+                .shown_dates
+                .remember(stand_in.as_str(), field.rule.date_format.as_deref(), *person);
         }
         if self.tokenizer.serves_prompts && !field.is_fhir {
             self.prepare_for_requests(field, &stand_in, count_before);

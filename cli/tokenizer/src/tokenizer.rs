@@ -272,16 +272,9 @@ impl Tokenizer {
         rule.is_some_and(|rule| rule.kind == Kind::Date(Shift::Birthday))
     }
 
-    /// Returns whether a member or a column of this name may be for dates. In FHIR, only an element's type says so.
-    pub fn may_have_date_in(&self, field: &str) -> bool {
-        let rule = self.rules.for_column(field);
-        rule.map_or(self.rules.writes_fhir(), |rule| matches!(rule.kind, Kind::Date(_)))
-    }
-
-    /// Returns the people for whom `date`, a value for `field`, would be false, because it is the stand-in of one of
-    /// their dates.
-    pub fn people_with_moved_date(&self, field: &str, date: &str) -> Option<&BTreeSet<PersonToken>> {
-        self.shown_dates.people_with(date, !self.has_birthday_in(field))
+    /// Returns the people for whom `day`, as [`Rules::dates_in`] writes it, is the stand-in of one of their dates.
+    pub fn people_with_moved_date(&self, day: &str) -> Option<&BTreeSet<PersonToken>> {
+        self.shown_dates.people_with(day)
     }
 
     /// Returns the name and the value of each kept element in the FHIR resource that a program is about to write.

@@ -7,6 +7,7 @@
     reason = "tests fail by panicking"
 )]
 
+mod divided_values;
 mod doubtful_members;
 mod erasures;
 mod fhir;

@@ -71,3 +71,25 @@ fn a_table_with_tabs_gets_no_quoting_that_it_did_not_have() {
         );
     }
 }
+
+#[test]
+fn json_in_a_cell_or_in_a_code_block_stays_valid() {
+    let token = "TKN-vmdinaeltzj6-fd6deq";
+    let values = [(token.to_owned(), "Ann \"Nan\"\nSmith".to_owned())].into();
+    let reveal = |text: String, markup| {
+        let mut file = TokenizedFile::decode(text.as_bytes()).unwrap();
+        file.markup = markup;
+        String::from_utf8(file.reveal(&values).unwrap().bytes).unwrap()
+    };
+    assert_eq!(
+        reveal(format!("id,payload\n1,\"{{\"\"a\"\":\"\"{token}\"\"}}\"\n"), None),
+        ["id,payload\n", r#"1,"{""a"":""Ann \""Nan\""\nSmith""}""#, "\n"].concat()
+    );
+    assert_eq!(
+        reveal(
+            format!("See\n\n```json\n[\"{token}\"]\n```\n"),
+            Some(symbolon_tokenizer::Markup::Markdown)
+        ),
+        ["See\n\n```json\n", r#"["Ann \"Nan\"\nSmith"]"#, "\n```\n"].concat()
+    );
+}

@@ -1,7 +1,7 @@
 //! The part of the first pass that is specific to FHIR: whose resource it is, which rule an element gets, and what must
 //! remain so that the resource is valid and says what it said.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use super::references::is_type_of_things;
@@ -12,9 +12,11 @@ use crate::field_names::precedes_person;
 use crate::json::{Scalar, Value};
 use crate::keys::KeyVersion;
 use crate::notices::NoticeKind;
+use crate::ordinary_words::TITLES;
 use crate::place::Place;
 use crate::planner::Planner;
 use crate::rules::{Kind, Rule, normalize};
+use crate::text::{fold, words};
 use crate::value_classes::ValueClass;
 
 /// The data types whose members qualify each other, as `frequencyMax` does `frequency`.
@@ -143,11 +145,24 @@ impl<'a> Planner<'a> {
         if self.keys.stores_people() {
             linked_people.extend(ids.iter().map(|id| self.add_person(id)));
         }
-        let first_number = self.resource_count;
+        let subject = SUBJECTS
+            .iter()
+            .find_map(|name| resource.member(name))
+            .filter(|_| !has_person);
+        let identifier = subject.and_then(|subject| text_of(subject.member("identifier")?, "value"));
+        patients.extend(identifier.map(|identifier| self.keys.token_for_identifier(identifier)));
+        let displayed_name = subject
+            .filter(|subject| self.may_be_patient(subject))
+            .and_then(|subject| text_of(subject, "display"))
+            .map(fold);
+        let (first_number, first_field) = (self.resource_count, self.fields.len());
 
         let outer_modifier = self.lost_modifier.take();
         let outer_patients = std::mem::take(&mut self.other_patients);
         let part = self.plan_members(resource, definition, place, subject_id.as_deref());
+        if let Some(name) = displayed_name {
+            self.distrust_labels_with(&name, first_field);
+        }
         patients.extend(std::mem::replace(&mut self.other_patients, outer_patients));
         let patients: Arc<[_]> = patients.into();
         for number in (first_number..=self.resource_count).filter(|_| !patients.is_empty()) {
@@ -164,6 +179,46 @@ impl<'a> Planner<'a> {
                 Part::Removed
             }
             Some(name) => self.leave_out(NoticeKind::Modified, &name),
+        }
+    }
+
+    /// Returns whether a reference does not say that it leads to something other than a patient.
+    fn may_be_patient(&self, subject: &Value) -> bool {
+        let reference = text_of(subject, "reference");
+        let is_thing = |text: &str| self.bundled_things.contains(text) || self.contained_things.contains(text);
+        text_of(subject, "type").is_none_or(|name| name.ends_with("Patient"))
+            && !reference.is_some_and(is_thing)
+            && !reference
+                .and_then(Reference::parse)
+                .is_some_and(|other| other.leads_to_thing() || other.leads_outside_records())
+    }
+
+    /// Treats the texts of codes from `first_field` on as notes if they have a word of `name`, the folded display of a
+    /// subject without an id. Nothing else would look for that name.
+    fn distrust_labels_with(&mut self, name: &str, first_field: usize) {
+        const WORD_BYTES_MIN: usize = 3;
+        let own_words: HashSet<&str> = words(name)
+            .filter(|word| word.len() >= WORD_BYTES_MIN && !TITLES.contains(word))
+            .collect();
+        for field in self
+            .fields
+            .iter_mut()
+            .skip(first_field)
+            .filter(|field| field.person.is_none())
+        {
+            // A published code can have one word in common with a name, as Bell's palsy does.
+            let count_max = match field.kind {
+                Kind::Term if !field.has_local_code => 1,
+                Kind::Term | Kind::Label => 0,
+                _ => continue,
+            };
+            if words(&fold(field.value.as_str()))
+                .filter(|word| own_words.contains(word))
+                .count()
+                > count_max
+            {
+                field.kind = Kind::Text;
+            }
         }
     }
 

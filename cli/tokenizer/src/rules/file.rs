@@ -24,6 +24,8 @@ struct RulesFile {
     #[serde(default)]
     keep_positions: bool,
     #[serde(default)]
+    whole_events: bool,
+    #[serde(default)]
     person_record: Vec<String>,
     #[serde(default)]
     other_records: Vec<Vec<String>>,
@@ -59,6 +61,7 @@ impl Rules {
             new_dates: file.new_dates,
             needs_finder: file.finder,
             keeps_positions: file.keep_positions,
+            has_whole_events: file.whole_events,
             is_fhir: file.standard.is_some(),
             record_forms: RecordForms {
                 person: file.person_record.iter().map(String::as_str).collect(),
@@ -126,6 +129,9 @@ impl Rules {
                 self.record_forms.others.iter().map(line).collect::<String>(),
             );
             text.insert_str(0, &forms);
+        }
+        if self.has_whole_events {
+            text.insert_str(0, "whole_events = true\n");
         }
         if self.keeps_positions {
             text.insert_str(0, "keep_positions = true\n");

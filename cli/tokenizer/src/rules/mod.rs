@@ -19,6 +19,8 @@ use crate::name_owners::{NamePart, has_other_owner, is_name_of_other};
 use crate::person_fields::{is_general_key, is_named_id};
 use crate::record_forms::RecordForms;
 
+pub use new_dates::WrittenDate;
+
 /// What becomes of a field's values. The manual describes each kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -199,12 +201,14 @@ pub struct Rules {
     pub plain: Vec<String>,
     /// The patterns of MCP tools that may get stand-ins although they say that they write.
     pub writes: Vec<String>,
-    /// The fields in which a write may store a date other than the present time.
+    /// The fields in which a write may have a date other than today's.
     pub new_dates: Vec<String>,
     /// Whether the rules may be used only with a program that finds names in text.
     pub needs_finder: bool,
     /// Whether a record that a response's list loses leaves an empty object, so that the page keeps its length.
     pub keeps_positions: bool,
+    /// Whether each server-sent event has whole texts, and no pieces of one.
+    pub has_whole_events: bool,
     /// Whether the elements of FHIR resources that have no rule here get that of their type.
     pub is_fhir: bool,
     /// The fields by which a person's `id` is told from others in a response.
@@ -385,6 +389,15 @@ impl Rules {
     pub fn replace_only_under(&self, parent: &str, name: &str) -> bool {
         let is_kept = |path: &str| self.for_column(path).map(|rule| rule.kind == Kind::Keep);
         is_kept(name) == Some(true) && is_kept(&format!("{parent}.{name}")) == Some(false)
+    }
+
+    /// Returns the field of the rule for the member at `path`, if that names a parent too, and keeps values, notes or dates.
+    pub fn field_with_parent(&self, path: &[String]) -> Option<&str> {
+        let mut field_path = FieldPath::default();
+        path.iter().for_each(|name| field_path.push(name));
+        let rule = self.for_path(&field_path).filter(|_| !self.writes_fhir())?;
+        let has_parent = normalize(&rule.field).len() > normalize(path.last()?).len();
+        (has_parent && matches!(rule.kind, Kind::Keep | Kind::Text | Kind::Date(_))).then_some(&*rule.field)
     }
 
     /// Returns whether a member of this name has free text.

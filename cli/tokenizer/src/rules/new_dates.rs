@@ -1,75 +1,157 @@
-//! Decides which dates a write may store.
+//! Finds the dates in a write, and decides which fields may have them.
 //!
 //! A date that a program has computed from a shifted one looks like any other, and may come from an earlier run. So
 //! only the user can say which fields get real dates.
 
+use std::ops::Range;
+use std::sync::LazyLock;
+
+use regex::Regex;
+use time::{Date, Duration, OffsetDateTime};
+
 use super::{Kind, Rules, normalize};
-use crate::dates::{Shift, is_date, is_present_time, is_present_unix_time, ticks_per_day};
+use crate::dates::{Shift, day_of};
 
 /// The entry of `new_dates` that stands for all fields.
 const ALL_FIELDS: &str = "*";
+/// The formats that a program may use although no rule states them.
+const AMBIGUOUS_FORMATS: [&str; 5] = ["MM/DD/YYYY", "DD/MM/YYYY", "MM-DD-YYYY", "DD-MM-YYYY", "MM.DD.YYYY"];
+/// The years of the dates that are shifted. Others are placeholders.
+const REAL_YEARS: Range<i32> = 1801..2222;
+
+/// A date in a request.
+pub struct WrittenDate {
+    /// Its offset in its text.
+    pub start: usize,
+    /// Its day, as in `2026-03-01`, or its month or its year.
+    pub day: String,
+    /// Whether that is today in some time zone.
+    pub is_today: bool,
+}
+
+impl WrittenDate {
+    fn new(start: usize, day: Date) -> Option<Self> {
+        let now = OffsetDateTime::now_utc();
+        let todays = (now - Duration::hours(12)).date()..=(now + Duration::hours(14)).date();
+        REAL_YEARS.contains(&day.year()).then(|| Self {
+            start,
+            day: day.to_string(),
+            is_today: todays.contains(&day),
+        })
+    }
+}
 
 impl Rules {
-    /// Returns whether `text`, which a program writes to `field`, is a date that may come from a shifted one.
-    pub fn doubt_date(&self, field: &str, text: &str) -> bool {
+    /// Returns the dates in a `text` that a program writes to `field`. One that has two readings comes twice.
+    pub fn dates_in(&self, field: &str, text: &str) -> Vec<WrittenDate> {
+        static DATE: LazyLock<Regex> = LazyLock::new(|| {
+            let month = "(?:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]*";
+            crate::compile(&format!(
+                r"(?i-u)\d+[-./]\d\d?[-./]\d+|\d+[ -]{month}[ -]\d+|\b{month} \d\d?,? \d+|\d+(?u:年)\d\d?(?u:月)\d\d?(?u:日)"
+            ))
+        });
+        if !text.contains(char::is_numeric) || !self.move_dates() {
+            return Vec::new();
+        }
         let rule = self.for_column(field).filter(|rule| matches!(rule.kind, Kind::Date(_)));
-        let format = rule.and_then(|rule| rule.date_format.as_deref());
-        let is_other_time = match format.and_then(ticks_per_day).zip(text.parse::<i64>().ok()) {
-            // -1 and 0 mean that the time is not set.
-            Some((ticks_per_day, ticks)) => {
-                !matches!(ticks, -1 | 0) && !is_present_unix_time(ticks / (ticks_per_day / 86_400))
-            }
-            // A field of dates can have one in any format, but also the `7` of `day + 7`.
-            None => {
-                (rule.is_some() && text.matches(char::is_numeric).count() >= "YYYY".len() || is_date(text, None))
-                    && !is_present_time(text)
-            }
-        };
-        let is_listed = |name: &String| name == ALL_FIELDS || normalize(name) == normalize(field);
-        is_other_time && self.move_dates() && !self.new_dates.iter().any(is_listed)
+        let value = text.trim().trim_matches(['\'', '"']);
+        if let Some(day) = rule.and_then(|rule| day_of(value, rule.date_format.as_deref())) {
+            return WrittenDate::new(0, day).into_iter().collect();
+        }
+        // Any other field can have a year by chance.
+        if is_month(value) && (rule.is_some() || self.writes_fhir()) || rule.is_some() && is_year(value) {
+            return vec![WrittenDate {
+                start: 0,
+                day: value.to_owned(),
+                is_today: false,
+            }];
+        }
+        let readings = DATE.find_iter(text).flat_map(|date| {
+            let days = match day_of(date.as_str(), None) {
+                Some(day) => vec![day],
+                None => AMBIGUOUS_FORMATS
+                    .iter()
+                    .filter_map(|format| day_of(date.as_str(), Some(format)))
+                    .collect(),
+            };
+            days.into_iter()
+                .filter_map(move |day| WrittenDate::new(date.start(), day))
+        });
+        readings.collect()
+    }
+
+    /// Returns whether a write may have any date in a member or a column of this `name`.
+    pub fn accept_dates_in(&self, name: &str) -> bool {
+        let is_listed = |entry: &String| entry == ALL_FIELDS || normalize(entry) == normalize(name);
+        self.new_dates.iter().any(is_listed)
     }
 
     fn move_dates(&self) -> bool {
-        self.writes_fhir()
-            || [Shift::Birthday, Shift::Earlier]
-                .into_iter()
-                .any(|shift| self.have_kind(Kind::Date(shift)))
+        let mut shifts = [Shift::Birthday, Shift::Earlier].into_iter();
+        self.writes_fhir() || shifts.any(|shift| self.have_kind(Kind::Date(shift)))
     }
+}
+
+fn is_year(text: &str) -> bool {
+    text.len() == "2026".len() && text.parse().is_ok_and(|year| REAL_YEARS.contains(&year))
+}
+
+fn is_month(text: &str) -> bool {
+    let is_number_of_month =
+        |month: &str| month.len() == 2 && month.parse().is_ok_and(|month: u8| (1..=12).contains(&month));
+    text.split_once('-')
+        .is_some_and(|(year, month)| is_year(year) && is_number_of_month(month))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const FIELDS: &str = "[fields]\nday = 'date DD/MM/YY'\nseen = 'date unix-ms'\ncode = 'keep'";
+
     #[test]
-    fn a_date_is_doubtful_unless_its_field_is_listed_or_it_is_the_present() {
-        let fields = "[fields]\nday = 'date MM/DD/YYYY'\nseen = 'date unix-ms'\nstart_at = 'date'\ncode = 'keep'";
-        let rules = Rules::parse(&format!("new_dates = ['startAt']\n{fields}")).unwrap();
-        let now = time::OffsetDateTime::now_utc();
-        let present_time = format!("{}T{:02}:{:02}:00Z", now.date(), now.hour(), now.minute());
-        let present_milliseconds = (now.unix_timestamp() * 1_000).to_string();
+    fn a_date_is_found_in_any_usual_format_and_in_that_of_its_field() {
+        let rules = Rules::parse(FIELDS).unwrap();
         for (field, text, expected) in [
-            ("day", "03/01/2026", true),
-            ("day", "2026-03", true),
-            ("due", "2026-03-01T09:30:00Z", true),
-            ("code", "2026-03-01", true),
-            ("seen", "1772357400000", true),
-            ("day", "7 days", false),
-            ("seen", "0", false),
-            ("seen", &present_milliseconds, false),
-            ("day", &present_time, false),
-            ("start_at", "2026-03-01", false),
-            ("code", "2026", false),
-            ("due", "E11.9", false),
+            ("day", "01/03/26", "2026-03-01"),
+            ("day", "2026-03", "2026-03"),
+            ("day", "2026", "2026"),
+            ("day", "7 days", ""),
+            ("seen", "1772357400000", "2026-03-01"),
+            ("seen", "0", ""),
+            ("due", "eq2026-03-01T09:30:00Z", "2026-03-01"),
+            ("due", "03/01/2026", "2026-03-01 2026-01-03"),
+            ("due", "9999-12-31", ""),
+            (
+                "note",
+                "Born March 1, 1980, seen 2.3.2026 and 4 Apr 2026.",
+                "1980-03-01 2026-03-02 2026-04-04",
+            ),
+            ("code", "2026", ""),
+            ("code", "E11.9 1.2.3 123-45-6789 10.0.0.1 1-0-1", ""),
         ] {
-            assert_eq!(rules.doubt_date(field, text), expected, "{field} {text}");
+            let days: Vec<String> = rules.dates_in(field, text).into_iter().map(|date| date.day).collect();
+            assert_eq!(days.join(" "), expected, "{field} {text}");
         }
+        let today = OffsetDateTime::now_utc().date().to_string();
+        assert!(rules.dates_in("due", &today)[0].is_today && !rules.dates_in("due", "2020-03-01")[0].is_today);
+        assert!(
+            Rules::parse("[fields]\ncode = 'keep'")
+                .unwrap()
+                .dates_in("due", &today)
+                .is_empty()
+        );
+    }
+
+    #[test]
+    fn the_listed_fields_accept_dates() {
+        let rules = Rules::parse(&format!("new_dates = ['startAt']\n{FIELDS}")).unwrap();
+        assert!(rules.accept_dates_in("start_at") && !rules.accept_dates_in("day"));
         assert_eq!(Rules::parse(&rules.to_toml()).unwrap(), rules);
-        for other in [
-            format!("new_dates = ['*']\n{fields}"),
-            "[fields]\ncode = 'keep'".to_owned(),
-        ] {
-            assert!(!Rules::parse(&other).unwrap().doubt_date("day", "2026-03-01"));
-        }
+        assert!(
+            Rules::parse(&format!("new_dates = ['*']\n{FIELDS}"))
+                .unwrap()
+                .accept_dates_in("day")
+        );
     }
 }
