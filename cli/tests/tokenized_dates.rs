@@ -72,6 +72,22 @@ async fn a_date_is_stored_only_in_a_listed_field() {
         ),
         ("visits/list", json!({"filter": {"admitted": "2026-03-15"}}), "200"),
         ("visits/2026-03-15", json!({}), "403"),
+        (
+            "visits",
+            json!({"start": "2026-03-15", "admitted": "2026-03-15"}),
+            "403",
+        ),
+        ("visits/list -X PUT", json!({"admitted": "2026-03-15"}), "403"),
+        (
+            "query",
+            json!({"sql": "UPDATE visits SET admitted = '2026-03-15'"}),
+            "403",
+        ),
+        (
+            "db",
+            json!([["SELECT 1 FROM visits WHERE admitted > ?", "2026-03-15"]]),
+            "200",
+        ),
         ("visits?admitted__lte=eq.2026-03-15", json!({}), "403"),
         ("2010-04-01/visits?api-version=2024-02-01", json!({}), "200"),
         ("visits/search", json!({"admitted": "2026-03-15"}), "200"),

@@ -129,6 +129,7 @@ impl ApiFilter {
         origin.path = head.uri.path().to_owned();
         // Unlike POST, these methods never search.
         origin.unsafe_fields.notes.are_stored = matches!(head.method, Method::PUT | Method::PATCH);
+        origin.unsafe_fields.is_certain_write = head.method != Method::POST;
         self.session.check_no_prompt(&origin.path, &body).map_err(forbidden)?;
         self.session.check_no_mcp(&body).map_err(forbidden)?;
         let (uri, link) = self.restore_address(target, head, &mut origin)?;

@@ -87,7 +87,7 @@ impl Session {
     /// Fails if a request that may write has the stand-in of a date of one of its people.
     fn check_shown_dates(&self, origin: &Origin) -> Result<(), Error> {
         let (tokenizer, found) = (self.tokenizer.lock(), &origin.unsafe_fields);
-        let mut days = found.dates.days().chain(found.queried_birthdays.days()).peekable();
+        let mut days = found.dates.days().chain(found.queried_dates.days()).peekable();
         if days.peek().is_none() || tokenizer.keys().version() == KeyVersion::One {
             return Ok(());
         }

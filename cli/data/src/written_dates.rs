@@ -13,38 +13,57 @@ const LABEL_BYTES_MAX: usize = 96;
 const OPERATOR_WORDS: &str =
     "and between date datetime eq ge gt gte in le lt lte ne not t timestamp timestamptz to to_date z";
 /// The words at the end of a path that only looks for records.
-const SEARCH_WORDS: &str = "aggregate count find list lookup search";
+const SEARCH_WORDS: &str = "aggregate count filter find group list lookup query scroll search";
 
 /// The dates that one request has.
 #[derive(Default)]
 pub(crate) struct WrittenDates {
     /// Each day, with the field that has it.
     fields_by_day: BTreeMap<String, String>,
-    /// The days among them that are today, or are in a field that `new_dates` lists.
+    /// The days among them that are in a field that `new_dates` lists.
     accepted_days: BTreeSet<String>,
+    /// The first field that is known to get a date although `new_dates` does not list it.
+    unlisted_field: Option<String>,
+    /// The days in statements and their parameters, which another part of the request may pair with a field.
+    unpaired_days: BTreeSet<String>,
+}
+
+/// The place of a text in a request.
+pub(crate) struct DatePlace<'a> {
+    /// The names of the members around it.
+    pub(crate) parents: &'a [String],
+    pub(crate) field: &'a str,
+    /// Whether that is the field that gets or is compared with the text, and not a statement or its parameter.
+    pub(crate) is_paired: bool,
 }
 
 impl WrittenDates {
-    /// Adds the dates in `text`, which is the value of `field` inside the members `parents`.
-    pub(crate) fn add(&mut self, rules: &Rules, parents: &[String], field: &str, text: &str) {
-        // The versions of APIs and of code systems are dates.
-        let is_version = || field_words(field).last().is_some_and(|word| word == "version");
+    /// Adds the dates in `text`.
+    pub(crate) fn add(&mut self, rules: &Rules, place: &DatePlace<'_>, text: &str) {
+        let DatePlace {
+            parents,
+            field,
+            is_paired,
+        } = *place;
+        // The versions of APIs, of code systems and of models are dates.
+        let is_version = || {
+            field_words(field)
+                .last()
+                .is_some_and(|word| word == "version" || word == "model")
+        };
+        let is_listed =
+            |name: &str| rules.accept_dates_in(name) || name.split("__").any(|part| rules.accept_dates_in(part));
         for date in rules.dates_in(field, text).into_iter().filter(|_| !is_version()) {
-            let mut names = parents
-                .iter()
-                .map(String::as_str)
-                .chain([field])
-                .flat_map(|name| name.split("__"));
             let label = label_at_end_of(&text[..date.start]).filter(|_| field.is_empty() || may_have_statement(field));
-            if date.is_today
-                || names.any(|name| rules.accept_dates_in(name))
-                || label.is_some_and(|name| rules.accept_dates_in(name))
-            {
+            let name = label.unwrap_or(field);
+            if date.is_today || parents.iter().map(String::as_str).chain([field, name]).any(is_listed) {
                 self.accepted_days.insert(date.day.clone());
+            } else if is_paired {
+                self.unlisted_field.get_or_insert_with(|| name.to_owned());
+            } else {
+                self.unpaired_days.insert(date.day.clone());
             }
-            self.fields_by_day
-                .entry(date.day)
-                .or_insert_with(|| label.unwrap_or(field).to_owned());
+            self.fields_by_day.entry(date.day).or_insert_with(|| name.to_owned());
         }
     }
 
@@ -52,9 +71,15 @@ impl WrittenDates {
     pub(crate) fn add_path(&mut self, rules: &Rules, path: &str) {
         for (folder, segment) in path.split('/').zip(path.split('/').skip(1)) {
             // Some APIs begin their paths with the date of their version.
-            let may_be_version = ["", "api"].contains(&folder) && !segment.contains(char::is_alphabetic);
+            let may_be_version = ["", "api", "v"].contains(&folder.trim_end_matches(char::is_numeric))
+                && !segment.contains(char::is_alphabetic);
             if !may_be_version {
-                self.add(rules, &[], folder, &symbolon_tokenizer::unescape(segment));
+                let place = DatePlace {
+                    parents: &[],
+                    field: folder,
+                    is_paired: true,
+                };
+                self.add(rules, &place, &symbolon_tokenizer::unescape(segment));
             }
         }
     }
@@ -65,10 +90,12 @@ impl WrittenDates {
 
     /// Returns a field that has a date although `new_dates` does not list it. It is empty if the write does not name it.
     pub(crate) fn unlisted_field(&self) -> Option<&str> {
-        let mut dates = self.fields_by_day.iter();
-        dates
-            .find(|(day, _)| !self.accepted_days.contains(*day))
-            .map(|(_, field)| field.as_str())
+        let unpaired_day = self.unpaired_days.difference(&self.accepted_days).next();
+        let field = self
+            .unlisted_field
+            .as_ref()
+            .or_else(|| self.fields_by_day.get(unpaired_day?));
+        field.map(String::as_str)
     }
 }
 
@@ -91,8 +118,8 @@ fn label_at_end_of(text: &str) -> Option<&str> {
 pub(crate) fn only_finds_records(path: &str) -> bool {
     let words = field_words(path.trim_end_matches('/').rsplit('/').next().unwrap_or_default());
     let is_search = |word: &String| SEARCH_WORDS.split(' ').any(|other| other == word);
-    let is_quantity = |word: &String| ["all", "first", "many", "one", "unique"].contains(&word.as_str());
-    words.first().is_some_and(is_search) && words.iter().skip(1).all(is_quantity)
+    let is_quantity = |word: &String| ["all", "by", "first", "many", "one", "unique"].contains(&word.as_str());
+    words != ["group"] && words.first().is_some_and(is_search) && words.iter().skip(1).all(is_quantity)
 }
 
 #[cfg(test)]
@@ -115,6 +142,6 @@ mod tests {
     #[test]
     fn only_some_paths_are_searches() {
         assert!(["/visits/_search", "/visit/findMany", "/visits/list/"].map(only_finds_records) == [true; 3]);
-        assert!(["/findOneAndUpdate", "/waiting-list", "/query", ""].map(only_finds_records) == [false; 4]);
+        assert!(["/findOneAndUpdate", "/waiting-list", "/group", ""].map(only_finds_records) == [false; 4]);
     }
 }

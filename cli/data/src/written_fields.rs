@@ -16,12 +16,14 @@ use crate::named_people::{
 use crate::update_expressions::updated_attributes;
 use crate::write_conditions::{has_conditions, may_be_abbreviation, reach_of_mutation, widens_selection};
 use crate::write_scripts::{defines_variables, is_write_command, is_write_script, names_in};
-use crate::written_dates::{WrittenDates, only_finds_records};
+use crate::written_dates::{DatePlace, WrittenDates, only_finds_records};
 use crate::written_notes::{NoteChecker, RecordOwners, WrittenNotes};
 use crate::written_paths::{
     NAME_BYTES_MAX, field_in_path, is_search, last_name_in, names_in_path, path_in_patch, without_form_prefix,
 };
-use crate::written_statements::{is_query, is_statement, only_reads, placeholder_names};
+use crate::written_statements::{
+    has_write_statement, is_query, is_query_with_values, is_statement, only_reads, placeholder_names,
+};
 
 /// The fields that have what a search looks for.
 const SEARCH_FIELDS: [&str; 4] = ["q", "query", "search", "filter"];
@@ -56,8 +58,10 @@ pub(crate) struct UnsafeFields {
     /// A field that repeats a passage of a note in which a date was moved.
     pub(crate) with_moved_date: Option<String>,
     pub(crate) dates: WrittenDates,
-    /// The birthdays in the parts of the request that only read.
-    pub(crate) queried_birthdays: WrittenDates,
+    /// The dates in a request that may be a search, and the birthdays in a query.
+    pub(crate) queried_dates: WrittenDates,
+    /// Whether the request's method is one that never searches, as all but POST are.
+    pub(crate) is_certain_write: bool,
 }
 
 /// Searches the parts of a request, as the program has written them.
@@ -84,7 +88,7 @@ pub(crate) struct FieldChecker<'a> {
     has_checked_all_names: bool,
     /// Whether the request only looks for records.
     is_search: bool,
-    /// Whether its path at least suggests that.
+    /// Whether its path suggests that, and neither its method nor a statement contradicts it.
     may_be_search: bool,
     found: &'a mut UnsafeFields,
 }
@@ -118,7 +122,7 @@ impl<'a> FieldChecker<'a> {
 
     /// Checks a path such as `/tags/TKN-…`. With the token of an id, it would only select a record.
     pub(crate) fn check_path(&mut self, path: &str) {
-        if !is_search(path) && !only_finds_records(path) {
+        if self.found.is_certain_write || !only_finds_records(path) {
             self.found.dates.add_path(self.tokenizer.rules(), path);
         }
         let pairs = path.split('/').zip(path.split('/').skip(1));
@@ -141,7 +145,9 @@ impl<'a> FieldChecker<'a> {
             Value::Object(members) if !matches!(&**members, [(name, _)] if name == "value") => "",
             _ => field_in_path(path),
         };
-        (self.is_search, self.may_be_search) = (is_search(path), only_finds_records(path));
+        self.is_search = is_search(path);
+        self.may_be_search =
+            only_finds_records(path) && !self.found.is_certain_write && !has_write_statement(&document);
         // The parameters of an operation such as `$everything` are no resource.
         self.is_in_read = self.tokenizer.rules().writes_fhir()
             && field_in_path(path).starts_with('$')
@@ -211,7 +217,11 @@ impl<'a> FieldChecker<'a> {
                 {
                     self.check_member(field, &document, true);
                 } else if !(may_have_statement(field) && is_query(text.as_str())) {
-                    self.check_date(field, text.as_str());
+                    let is_paired = !self.is_parameter
+                        && !self.path.iter().any(|name| has_parameters(name))
+                        && !may_have_statement(field)
+                        && self.path.last().is_some_and(|name| name != "value");
+                    self.note_dates(field, text.as_str(), is_paired);
                 }
             }
             Value::Array(items) => {
@@ -226,12 +236,13 @@ impl<'a> FieldChecker<'a> {
                 {
                     self.check_bound_values(statement, &Value::Array(values.to_vec()));
                 }
-                let was_parameter = self.is_parameter;
+                let outer_place = (self.is_parameter, self.is_in_read);
+                self.is_in_read |= is_query_with_values(items);
                 self.is_parameter |= items.first().and_then(Value::as_text).is_some_and(resembles_storing);
                 items
                     .iter()
                     .for_each(|item| self.check_member(field, item, is_embedded));
-                self.is_parameter = was_parameter;
+                (self.is_parameter, self.is_in_read) = outer_place;
             }
             Value::Object(members) => {
                 let targets: Vec<&str> = self.targets_among(members).take(TARGETS_MAX).collect();
@@ -258,7 +269,7 @@ impl<'a> FieldChecker<'a> {
                 });
                 let placeholders = statement.map(placeholder_names);
                 self.note_conditions(field, members);
-                let is_patch = members.iter().any(|(name, _)| name == "path");
+                let (is_patch, patched_path) = (members.iter().any(|(name, _)| name == "path"), path_in_patch(members));
                 self.check_copy(members);
                 for (name, value) in members {
                     let outer_depth = self.enter(name);
@@ -280,7 +291,7 @@ impl<'a> FieldChecker<'a> {
                         }
                     }
                     if name == "value"
-                        && let Some(target) = path_in_patch(members)
+                        && let Some(target) = patched_path
                     {
                         self.path.pop();
                         self.enter(target);
@@ -615,15 +626,26 @@ impl<'a> FieldChecker<'a> {
         }
     }
 
-    /// Notes the dates in the `text` of `field`. A query can call a function that stores one, but has no use for a false birthday.
+    /// Notes the dates in a `text` that goes to `field`, which is empty if the request does not name it.
     fn check_date(&mut self, field: &str, text: &str) {
-        let rules = self.tokenizer.rules();
-        match self.is_in_read {
-            _ if self.is_search || self.may_be_search => {}
-            true if self.tokenizer.has_birthday_in(field) => self.found.queried_birthdays.add(rules, &[], field, text),
-            true => {}
-            false => self.found.dates.add(rules, &self.path, field, text),
-        }
+        self.note_dates(field, text, !field.is_empty());
+    }
+
+    fn note_dates(&mut self, field: &str, text: &str, is_paired: bool) {
+        let dates = match self.is_in_read {
+            _ if self.is_search && self.may_be_search => return,
+            // A query can call a function that stores a date, but has no use for a false birthday.
+            true if self.tokenizer.has_birthday_in(field) => &mut self.found.queried_dates,
+            true => return,
+            false if self.may_be_search => &mut self.found.queried_dates,
+            false => &mut self.found.dates,
+        };
+        let place = DatePlace {
+            parents: &self.path,
+            field,
+            is_paired,
+        };
+        dates.add(self.tokenizer.rules(), &place, text);
     }
 
     fn check_stored_dates(&mut self, values: &[StoredValue]) {
@@ -640,9 +662,9 @@ impl<'a> FieldChecker<'a> {
             Value::Scalar(text) => self.check_date(field, text.as_str()),
             Value::Array(items) => items.iter().for_each(|item| self.check_dates(field, item)),
             Value::Object(members) => {
-                let values = members
-                    .iter()
-                    .filter(|(name, _)| name == "value" || name.starts_with('$') || TYPE_WRAPPERS.contains(&&**name));
+                let has_rule = self.tokenizer.rules().have_rule_for(field);
+                let is_wrapper = |name: &str| name == "value" || name.starts_with('$') || TYPE_WRAPPERS.contains(&name);
+                let values = members.iter().filter(|(name, _)| has_rule || is_wrapper(name));
                 values.for_each(|(_, value)| self.check_dates(field, value));
             }
             Value::Null | Value::Unreadable => {}

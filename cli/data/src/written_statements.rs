@@ -51,11 +51,36 @@ pub(crate) fn is_query(text: &str) -> bool {
         .split(|sign: char| sign.is_whitespace() || "(;".contains(sign))
         .filter(|word| !word.is_empty());
     let verb = words.next().unwrap_or_default();
-    let has_verb = ["match", "select", "with"]
+    let has_verb = ["begin", "explain", "match", "select", "with"]
         .iter()
         .any(|other| verb.eq_ignore_ascii_case(other));
     (has_verb && !words.any(|word| word.eq_ignore_ascii_case("delete")) || is_graphql_request("query", text))
         && assignments(text).is_none()
         && !resembles_storing(text)
         && !is_call(text)
+}
+
+/// Returns whether a list is a query that is followed by its values, as in rqlite.
+pub(crate) fn is_query_with_values(items: &[Value]) -> bool {
+    let is_select = |text: &str| is_statement(text) && is_query(text);
+    items.first().and_then(Value::as_text).is_some_and(is_select) && !items.iter().any(has_write_statement)
+}
+
+/// Returns whether any string in `value` may be a statement that changes records.
+pub(crate) fn has_write_statement(value: &Value) -> bool {
+    match value {
+        Value::Array(items) => items.iter().any(has_write_statement),
+        Value::Object(members) => members.iter().any(|(_, value)| has_write_statement(value)),
+        value => value.as_text().is_some_and(|text| {
+            let has_verb = || {
+                text.split([' ', '\n', '(', '{']).any(|word| {
+                    ["delete", "mutation"]
+                        .iter()
+                        .any(|verb| word.eq_ignore_ascii_case(verb))
+                })
+            };
+            text.contains(' ')
+                && (has_verb() || resembles_storing(text) || assignments(text).is_some() || is_call(text))
+        }),
+    }
 }

@@ -12,14 +12,14 @@ const PREFIX_LETTERS_MAX: usize = 3;
 /// The fewest letters with which an id such as `1001 Total` may be a phrase.
 const PHRASE_LETTERS_MIN: usize = 5;
 /// The fewest hexadecimal digits that are no name.
-const RANDOM_DIGITS_MIN: usize = 6;
+const RANDOM_DIGITS_MIN: usize = 8;
 /// The most cells that a total has if only its words show that it is one.
 const TOTAL_CELLS_MAX: usize = 2;
 
 /// The form of a value in a person field whose ids are kept.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum IdForm {
-    /// Digits with at most a short prefix or suffix in capitals.
+    /// Digits with at most a few capitals.
     Number,
     /// Any other mix of letters and digits or signs, such as a UUID or an email address.
     Code,
@@ -37,11 +37,7 @@ impl IdForm {
         match (id.contains([' ', ',']), id.contains(char::is_numeric)) {
             (true, false) => Self::Phrase,
             (true, true) if letter_count >= PHRASE_LETTERS_MIN => Self::Phrase,
-            (_, true)
-                if letter_count <= PREFIX_LETTERS_MAX && !id.contains(char::is_lowercase) && !has_inner_letter(id) =>
-            {
-                Self::Number
-            }
+            (_, true) if letter_count <= PREFIX_LETTERS_MAX && !id.contains(char::is_lowercase) => Self::Number,
             (false, false) if !id.contains('@') => Self::Word,
             _ => Self::Code,
         }
@@ -53,7 +49,7 @@ impl IdForm {
 pub(crate) struct CaptionFilter {
     /// For each form, the number of records whose kept id has had it.
     counts: [usize; IdForm::COUNT],
-    /// The latest id that was a number.
+    /// The latest id that was a number, without its prefix.
     last_number: String,
     /// The length of the latest id that was hexadecimal, and had both digits and letters.
     hexadecimal_length: usize,
@@ -78,7 +74,8 @@ impl CaptionFilter {
             self.hexadecimal_length = id.len();
         }
         if form == IdForm::Number {
-            id.clone_into(&mut self.last_number);
+            id.trim_matches(|sign: char| !sign.is_numeric())
+                .clone_into(&mut self.last_number);
         }
         if let Some(count) = self.counts.get_mut(form as usize).filter(|_| !is_caption) {
             *count += 1;
@@ -148,12 +145,6 @@ fn has_name(id: &str) -> bool {
 
 fn is_hexadecimal(id: &str) -> bool {
     id.bytes().all(|byte| byte.is_ascii_hexdigit())
-}
-
-/// Returns whether an id has a letter between two digits, as a random code can.
-fn has_inner_letter(id: &str) -> bool {
-    id.trim_matches(|sign: char| !sign.is_numeric())
-        .contains(char::is_alphabetic)
 }
 
 fn has_word_for_total(text: &str) -> bool {

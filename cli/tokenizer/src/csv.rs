@@ -355,7 +355,7 @@ fn column_names(cells: &[Cell], score: &dyn Fn(&str) -> usize) -> Vec<String> {
 
 /// Returns whether `text` has a field on each line, as in `name,Ann Smith`. A line such as `status,active` would pass for its header.
 fn has_fields_in_first_column(text: &str, separator: char, score: &dyn Fn(&str) -> usize) -> bool {
-    const COUNT_DIGITS_MAX: usize = 4;
+    const FIGURE_BYTES_MAX: usize = 8;
     let rows = text
         .lines()
         .take(2 * HEADER_ROWS_MAX)
@@ -365,9 +365,12 @@ fn has_fields_in_first_column(text: &str, separator: char, score: &dyn Fn(&str) 
         if let [field, value, ..] = &*row.cells
             && score(&field.text) >= KNOWN_COLUMN_SCORE
         {
-            // A summary can count the values of each field, and a header has another field there.
-            let is_count = value.text.len() <= COUNT_DIGITS_MAX && value.text.bytes().all(|byte| byte.is_ascii_digit());
-            has_personal_value |= personal_kind([&field.text, ""]).is_some() && !is_count && score(&value.text) == 0;
+            // A summary can have a figure for each field, and a header has another field there.
+            let is_figure = value
+                .text
+                .parse::<f64>()
+                .is_ok_and(|figure| value.text.len() <= FIGURE_BYTES_MAX || figure.fract() != 0.0);
+            has_personal_value |= personal_kind([&field.text, ""]).is_some() && !is_figure && score(&value.text) == 0;
             fields.insert(normalize(&field.text));
         }
     }

@@ -539,6 +539,11 @@ impl StandInWriter<'_> {
                 && !self.fields.is_empty()
             {
                 let following = &text[finding.range.end..next_start.unwrap_or(text.len())];
+                let following = if following.is_empty() && next_start.is_some() {
+                    "TKN-"
+                } else {
+                    following
+                };
                 self.tokenizer
                     .moved_dates
                     .remember_changed_passage(&stand_in, following);

@@ -72,12 +72,18 @@ pub fn find_tokens(text: &str) -> impl Iterator<Item = Range<usize>> {
     })
 }
 
-/// Returns the first token in `text` that is too short for [`find_tokens`], or has underscores.
-pub(crate) fn find_damaged_token(text: &str) -> Option<&str> {
+/// Returns the tokens in `text` that are too short for [`find_tokens`], or have underscores.
+pub(crate) fn find_damaged_tokens(text: &str) -> impl Iterator<Item = &str> {
     static TOKEN: LazyLock<Regex> =
         LazyLock::new(|| crate::compile(r"(?-u)\bTKN(?:-[a-z2-7]{4,7}\b|_[a-z2-7]{12,24}(?:_|\b))"));
-    let token = text.contains("TKN").then(|| TOKEN.find(text)).flatten()?;
-    Some(token.as_str()).filter(|token| token.contains(char::is_lowercase))
+    let tokens = text
+        .contains("TKN")
+        .then(|| TOKEN.find_iter(text))
+        .into_iter()
+        .flatten();
+    tokens
+        .map(|token| token.as_str())
+        .filter(|token| token.contains(char::is_lowercase))
 }
 
 /// Returns `text` with plain hyphens in its tokens. Editors replace them, and query builders escape them.

@@ -651,27 +651,15 @@ impl KnownValues {
     /// Finds the full names whose parts are in two fields of a listing, outside the sorted `findings`.
     fn find_spread_names(&self, text: &str, findings: &[Finding]) -> Vec<Finding> {
         let to_findings = |parts: [Range<usize>; 2]| {
-            let name = parts
-                .clone()
-                .map(|part| fold(text[part].split(' ').next().unwrap_or_default()))
-                .join(" ");
+            let name = parts.clone().map(|part| fold(&text[part])).join(" ");
             let replacement = self.searcher.as_ref()?.get(&name)?;
-            // A surname of several words has been found on its own.
-            let is_found = |part: &Range<usize>| {
-                let position = findings.binary_search_by_key(&part.start, |finding| finding.range.start);
-                position.is_ok_and(|position| findings.get(position).is_some_and(|finding| finding.range == *part))
-            };
-            let is_new = parts
-                .iter()
-                .all(|part| is_outside(findings, part) || is_found(part) && text[part.clone()].contains(' '));
-            let parts = parts.into_iter().filter(|part| is_outside(findings, part));
-            is_new.then(|| parts.map(|part| Finding::new(part, replacement.clone())))
+            let new_parts = parts.into_iter().filter(|part| is_outside(findings, part));
+            Some(new_parts.map(|part| Finding::new(part, replacement.clone())))
         };
-        let names = neighbouring_values(text)
-            .chain(separated_values(text))
-            .chain(values_in_columns(text))
-            .filter_map(to_findings)
-            .flatten();
+        let pairs = neighbouring_values(text).chain(separated_values(text));
+        let pairs = pairs.filter(|parts| parts.iter().all(|part| is_outside(findings, part)));
+        // In a column, a surname of several words has been found on its own.
+        let names = pairs.chain(values_in_columns(text)).filter_map(to_findings).flatten();
         names.take(REPLACEMENTS_MAX + 1).collect()
     }
 }

@@ -127,7 +127,7 @@ pub(crate) fn is_placeholder(value: &str, is_name: bool) -> bool {
     ["(blank)", "(empty)", "(none)", "(unknown)", "[redacted]", "[removed]"].contains(&value)
         || !is_name && (RELATIONSHIPS.contains(&value) || STATES.contains(&value))
         || words(value).all(is_placeholder_word) && could_be_placeholder()
-        || is_description(value)
+        || !is_name && is_description(value)
 }
 
 /// Returns whether a folded `value` is like "baby girl" or "nursing home".

@@ -157,7 +157,9 @@ fn find_numbers(text: &str, version: KeyVersion, are_known: impl Fn(&str) -> boo
 /// Returns whether `text` begins with a date, which may be in brackets.
 fn starts_with_date(text: &str) -> bool {
     static DATE: LazyLock<Regex> = LazyLock::new(|| {
-        crate::compile(r"(?-u)^[ (-]{1,3}(?:(?:19|20)\d\d[-/.]\d\d[-/.]\d\d|\d\d?[-/.]\d\d?[-/.](?:19|20)\d\d)(?:\b|T)")
+        crate::compile(
+            r"(?-u)^[ (-]{1,3}(?:(?:19|20)\d\d[-/.][01]\d[-/.][0-3]\d|[0-3]?\d[-/.][0-3]?\d[-/.](?:19|20)\d\d)(?:\b|T)",
+        )
     });
     DATE.is_match(text)
 }

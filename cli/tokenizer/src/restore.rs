@@ -16,8 +16,8 @@ use crate::echoes::{RestoredValue, is_part_of_decimal};
 use crate::field_names::{is_foreign_key, precedes_person};
 use crate::json::{EditedJson, Node, Scalar, Value, is_identifier, is_number, names_and_values, parse_raw};
 use crate::keys::{
-    PersonToken, find_damaged_token, find_tokens, in_original_case, is_name_token, similar_aliases, with_plain_hyphens,
-    with_usual_prefixes,
+    PersonToken, find_damaged_tokens, find_tokens, in_original_case, is_name_token, similar_aliases,
+    with_plain_hyphens, with_usual_prefixes,
 };
 use crate::links::{Link, page_parameter};
 use crate::numbers::{digit_groups, digits_of, ends_with_country_code, with_digits, without_country_code};
@@ -331,7 +331,11 @@ impl IssuedStandIns {
         if argument.contains("TKN-\n") || argument.contains("TKN-\r\n") {
             return Err(Error::UnknownToken("the token that a line break divides".to_owned()));
         }
-        if let Some(fragment) = find_damaged_token(argument) {
+        // In `TKN-based`, the letters are a word.
+        let is_token = |fragment: &&str| {
+            fragment.contains(|sign: char| sign.is_ascii_digit() || sign == '_') || self.begins_name_token(fragment)
+        };
+        if let Some(fragment) = find_damaged_tokens(argument).find(is_token) {
             return Err(Error::UnknownToken(fragment.to_owned()));
         }
         let is_address = argument.starts_with(['/', 'h']) && !argument.contains(' ');
@@ -397,6 +401,11 @@ impl IssuedStandIns {
         Ok(result)
     }
 
+    fn begins_name_token(&self, start: &str) -> bool {
+        let next = self.name_tokens.range(start.to_owned()..).next();
+        next.is_some_and(|name| name.starts_with(start))
+    }
+
     /// Returns what the token at `range` stands for. Fails if that cannot take its place in `argument`.
     fn original_of_token(&self, argument: &str, range: Range<usize>) -> Result<&Original, Error> {
         let token = &argument[range.clone()];
@@ -434,12 +443,7 @@ impl IssuedStandIns {
             .and_then(|rest| rest.split(|sign| !continues_word(sign)).next());
         let suffix = suffix.unwrap_or_default();
         let start = in_original_case(&format!("{token}-{suffix}"));
-        let is_cut = after.starts_with('-')
-            && self
-                .name_tokens
-                .range(start.clone()..)
-                .next()
-                .is_some_and(|name| name.starts_with(&start));
+        let is_cut = after.starts_with('-') && self.begins_name_token(&start);
         match is_cut || similar_aliases(token, suffix).any(|alias| self.originals.get(&alias).is_some()) {
             true => Err(Error::UnknownToken(format!("{token}-{suffix}"))),
             false => Ok(original),

@@ -58,19 +58,23 @@ pub(crate) fn separated_values(text: &str) -> impl Iterator<Item = [Range<usize>
     labelled.chain(cells.filter_map(|parts| Some([parts.get(1)?.range(), parts.get(2)?.range()])))
 }
 
-/// Returns the cells at the same position in two lists with labels such as `last_name`, as in a table with a column for
+/// Returns the first words of the cells at the same position in two lists with labels such as `last_name`, as in a table with a column for
 /// each person.
 pub(crate) fn values_in_columns(text: &str) -> impl Iterator<Item = [Range<usize>; 2]> {
     static LIST: LazyLock<Regex> = LazyLock::new(|| {
         crate::compile(r"(?i-u:(?:first|given|fore|last|family|sur)[-_ ]?name)((?::(?:\r?\n *- [^\n]*)+)|[^\n]*)")
     });
-    static CELL: LazyLock<Regex> =
-        LazyLock::new(|| crate::compile(r"[\p{L}\p{N}][\p{L}\p{M}\p{N}'’-]*(?: [\p{L}][\p{L}\p{M}'’-]*)*"));
+    static WORD: LazyLock<Regex> = LazyLock::new(|| crate::compile(r"[\p{L}\p{N}][\p{L}\p{M}\p{N}'’-]*"));
     let cells_of = |list: regex::Match<'_>| -> Vec<Range<usize>> {
-        let cells = CELL.find_iter(list.as_str());
-        cells
-            .map(|cell| list.start() + cell.start()..list.start() + cell.end())
-            .collect()
+        let has_separators = list.as_str().contains(['|', ',', ';', '\t', '\n']);
+        let words = WORD
+            .find_iter(list.as_str())
+            .map(|word| list.start() + word.start()..list.start() + word.end());
+        let continues_cell = |word: &Range<usize>| {
+            let before = text[list.start()..word.start].strip_suffix(' ');
+            has_separators && before.is_some_and(|before| before.ends_with(char::is_alphanumeric))
+        };
+        words.filter(|word| !continues_cell(word)).collect()
     };
     let lists = LIST
         .captures_iter(text)

@@ -32,6 +32,10 @@ fn a_prompt_with_a_column_for_each_person_loses_their_names() {
             "last_name:\n- _\n- _\nfirst_name:\n- _\n- _",
         ),
         ("Marta Kowalczyk, 327196800000, 327283200000", "_, _, 327283200000"),
+        (
+            "First name: Marta has no allergy\nLast name: Kowalczyk",
+            "First name: _ has no allergy\nLast name: _",
+        ),
         ("A baby girl, a nursing home", "A baby girl, a nursing home"),
     ] {
         assert_eq!(blank(&run.prompt(text)), expected);
@@ -133,7 +137,7 @@ fn a_stand_in_that_has_changed_its_form_turns_back_or_is_refused() {
             "{damaged}"
         );
     }
-    assert!(run.issued.restore("TKN-2345 and TKN_STATUS").is_ok());
+    assert!(run.issued.restore("TKN-2345, TKN-based and TKN_STATUS").is_ok());
 }
 
 #[test]
@@ -152,4 +156,11 @@ fn a_note_that_would_not_turn_back_as_it_was_is_recognized() {
         );
         assert!(!run.tokenizer.has_moved_date_in(shown["last_name"].as_str().unwrap()));
     }
+}
+
+#[test]
+fn a_newborn_without_a_first_name_keeps_its_notes() {
+    let shown = run_with_patients()
+        .json(&json!({"id": 10, "first_name": "Baby Girl", "last_name": "Okafor", "note": "Feeds well."}));
+    assert_eq!(shown["note"], "Feeds well.");
 }

@@ -59,6 +59,9 @@ fn one_unusual_id_does_not_let_later_captions_pass() {
     for (records, caption) in [
         ("1001,ICU,1,7\nabcdefab,ICU,2,100\n", "SMITH ,,,"),
         ("Subject 1,ICU,1,7\n", "Total for Ann Jones (2 visits),,2,14"),
+        ("10A001,ICU,1,7\n", "Jones,,2,7"),
+        ("P1003,ICU,1,7\n", "Jones-1003,all,2,7"),
+        ("1003,ICU,1,7\n", "DeeDee,,2,7"),
         ("Subject A,ICU,1,7\n", "\"JONES,ANN\",,,"),
     ] {
         let table = format!("id,ward,count,amount\n{records}");

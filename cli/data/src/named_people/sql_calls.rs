@@ -12,12 +12,15 @@ use super::sql_writes::{Literals, is_comparison};
 use super::statements::compile;
 
 /// The functions of the usual databases with which a query compares, searches or formats a value. They store nothing.
-const PURE_FUNCTIONS: &str = "age array_agg array_contains array_position avg btrim charindex coalesce concat concat_ws contains count decode \
-    difference ends_with field find_in_set format freetext greatest if ifnull iif initcap instr isnull json_contains \
-    jaro_winkler_similarity json_each least left length levenshtein locate lower ltrim max min nullif nvl patindex phraseto_tsquery \
-    plainto_tsquery regexp_contains regexp_like regexp_match regexp_matches regexp_replace replace right rtrim similarity soundex split_part starts_with string_split \
-    string_to_array strpos substr sum to_tsquery trim ts_headline ts_rank ts_rank_cd unaccent unnest upper \
-    websearch_to_tsquery word_similarity";
+const PURE_FUNCTIONS: &str = "abs age array_agg array_contains array_position avg btrim ceil charindex coalesce \
+    concat concat_ws contains count date date_format date_part date_trunc datediff day decode dense_rank difference \
+    ends_with field find_in_set floor format freetext greatest group_concat if ifnull iif initcap instr isnull \
+    jaro_winkler_similarity json_agg json_build_object json_contains json_each json_object jsonb_agg \
+    jsonb_build_object julianday least left length levenshtein locate lower ltrim max min month nullif nvl patindex \
+    phraseto_tsquery plainto_tsquery rank regexp_contains regexp_like regexp_match regexp_matches regexp_replace \
+    replace right round row_number row_to_json rtrim similarity soundex split_part starts_with strftime string_agg \
+    string_split string_to_array strpos substr sum to_char to_json to_jsonb to_tsquery to_tsvector trim ts_headline \
+    ts_rank ts_rank_cd unaccent unnest upper websearch_to_tsquery word_similarity year";
 
 /// Returns whether `statement` is SQL that calls a procedure, or in which a token can reach an unknown function.
 pub(crate) fn is_call(statement: &str) -> bool {
@@ -171,6 +174,10 @@ mod tests {
                 false,
             ),
             ("SET @a = NAME; SELECT flag(id, @a) FROM visits", true),
+            (
+                "SELECT round(s, 2) FROM (SELECT similarity(name, NAME) s FROM patients) x",
+                false,
+            ),
             ("SELECT bool_or(name = NAME) FROM patients", false),
         ] {
             assert_eq!(

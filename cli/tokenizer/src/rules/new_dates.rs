@@ -3,6 +3,7 @@
 //! A date that a program has computed from a shifted one looks like any other, and may come from an earlier run. So
 //! only the user can say which fields get real dates.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::LazyLock;
 
@@ -10,7 +11,7 @@ use regex::Regex;
 use time::{Date, Duration, OffsetDateTime};
 
 use super::{Kind, Rules, normalize};
-use crate::dates::{Shift, day_of};
+use crate::dates::{Shift, day_of, ticks_per_day};
 
 /// The entry of `new_dates` that stands for all fields.
 const ALL_FIELDS: &str = "*";
@@ -44,12 +45,8 @@ impl WrittenDate {
 impl Rules {
     /// Returns the dates in a `text` that a program writes to `field`. One that has two readings comes twice.
     pub fn dates_in(&self, field: &str, text: &str) -> Vec<WrittenDate> {
-        static DATE: LazyLock<Regex> = LazyLock::new(|| {
-            let month = "(?:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]*";
-            crate::compile(&format!(
-                r"(?i-u)\d+[-./]\d\d?[-./]\d+|\d+[ -]{month}[ -]\d+|\b{month} \d\d?,? \d+|\d+(?u:年)\d\d?(?u:月)\d\d?(?u:日)"
-            ))
-        });
+        static NUMBERS: LazyLock<Regex> =
+            LazyLock::new(|| crate::compile(r"[0-9]+[-./年][0-9][0-9]?[-./月][0-9]+日?|[0-9]{6,}"));
         if !text.contains(char::is_numeric) || !self.move_dates() {
             return Vec::new();
         }
@@ -66,18 +63,38 @@ impl Rules {
                 is_today: false,
             }];
         }
-        let readings = DATE.find_iter(text).flat_map(|date| {
-            let days = match day_of(date.as_str(), None) {
-                Some(day) => vec![day],
-                None => AMBIGUOUS_FORMATS
-                    .iter()
-                    .filter_map(|format| day_of(date.as_str(), Some(format)))
-                    .collect(),
-            };
-            days.into_iter()
-                .filter_map(move |day| WrittenDate::new(date.start(), day))
-        });
-        readings.collect()
+        let mut dates: Vec<WrittenDate> = dates_with_month_names(text).collect();
+        dates.extend(
+            NUMBERS
+                .find_iter(text)
+                .flat_map(|date| self.readings_of(date.start(), date.as_str())),
+        );
+        dates
+    }
+
+    /// Returns what `date`, which has only digits and separators, can mean.
+    fn readings_of(&self, start: usize, date: &str) -> Vec<WrittenDate> {
+        let stated_formats = self.iter().filter_map(|rule| rule.date_format.as_deref());
+        // Any large number is a Unix time.
+        let formats = stated_formats.filter(|format| ticks_per_day(format).is_none());
+        let has_century = date
+            .split(|sign: char| !sign.is_ascii_digit())
+            .any(|group| group.len() == "YYYY".len());
+        let days: BTreeSet<Date> = match day_of(date, None) {
+            Some(day) => [day].into(),
+            None => formats
+                .chain(AMBIGUOUS_FORMATS.into_iter().filter(|_| has_century))
+                .filter_map(|format| day_of(date, Some(format)))
+                .collect(),
+        };
+        let mut readings: Vec<WrittenDate> = days
+            .into_iter()
+            .filter_map(|day| WrittenDate::new(start, day))
+            .collect();
+        if readings.iter().any(|reading| reading.is_today) {
+            readings.retain(|reading| reading.is_today);
+        }
+        readings
     }
 
     /// Returns whether a write may have any date in a member or a column of this `name`.
@@ -90,6 +107,24 @@ impl Rules {
         let mut shifts = [Shift::Birthday, Shift::Earlier].into_iter();
         self.writes_fhir() || shifts.any(|shift| self.have_kind(Kind::Date(shift)))
     }
+}
+
+/// Returns the dates such as `March 1st, 2026` and `01MAR2026`.
+fn dates_with_month_names(text: &str) -> impl Iterator<Item = WrittenDate> {
+    static DATE: LazyLock<Regex> = LazyLock::new(|| {
+        let (month, day) = (
+            r"(jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]{0,6}\.?",
+            r"(\d\d?)(?:st|nd|rd|th|\.)?",
+        );
+        crate::compile(&format!(
+            r"(?i-u)\b(?:{day}[ /-]?(?:of )?{month},?[ /-]?|{month} {day},? )(\d{{4}})\b"
+        ))
+    });
+    DATE.captures_iter(text).filter_map(|parts| {
+        let (day, month) = (parts.get(1).or(parts.get(4))?, parts.get(2).or(parts.get(3))?);
+        let date = format!("{} {} {}", day.as_str(), month.as_str(), parts.get(5)?.as_str());
+        WrittenDate::new(parts.get(0)?.start(), day_of(&date, None)?)
+    })
 }
 
 fn is_year(text: &str) -> bool {
@@ -120,13 +155,19 @@ mod tests {
             ("seen", "1772357400000", "2026-03-01"),
             ("seen", "0", ""),
             ("due", "eq2026-03-01T09:30:00Z", "2026-03-01"),
-            ("due", "03/01/2026", "2026-03-01 2026-01-03"),
+            ("due", "03/01/2026", "2026-01-03 2026-03-01"),
             ("due", "9999-12-31", ""),
             (
                 "note",
                 "Born March 1, 1980, seen 2.3.2026 and 4 Apr 2026.",
-                "1980-03-01 2026-03-02 2026-04-04",
+                "1980-03-01 2026-04-04 2026-03-02",
             ),
+            (
+                "note",
+                "March 1st, 2026, 2nd of Mar. 2026, 03MAR2026",
+                "2026-03-01 2026-03-02 2026-03-03",
+            ),
+            ("sql", "WHERE day = '01/03/26'", "2026-03-01"),
             ("code", "2026", ""),
             ("code", "E11.9 1.2.3 123-45-6789 10.0.0.1 1-0-1", ""),
         ] {
