@@ -62,6 +62,7 @@ mod tokenization;
 mod tokenized_apis;
 mod tokenized_dates;
 mod tokenized_files;
+mod tokenized_relations;
 mod tokenized_tools;
 mod tokenized_writes;
 mod tokens;

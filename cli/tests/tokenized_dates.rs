@@ -74,6 +74,22 @@ async fn a_date_is_stored_only_in_a_listed_field() {
         ("visits/2026-03-15", json!({}), "403"),
         (
             "visits",
+            json!({"admitted": {"$date": {"$numberLong": "-367113600000"}}}),
+            "403",
+        ),
+        (
+            "visits",
+            json!({"admitted": {"year": 2026, "month": 3, "day": 15}}),
+            "403",
+        ),
+        ("visits", json!({"visit[admitted(2i)]": "3"}), "403"),
+        (
+            "visits",
+            json!({"start": {"year": 2026}, "admitted": "9999-12-31"}),
+            "200",
+        ),
+        (
+            "visits",
             json!({"start": "2026-03-15", "admitted": "2026-03-15"}),
             "403",
         ),

@@ -8,6 +8,7 @@ pub mod add;
 mod api;
 mod api_response;
 mod approval_ends;
+mod disguised_stand_ins;
 pub mod erase;
 mod fhir_patches;
 mod finder;

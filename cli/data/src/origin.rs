@@ -127,14 +127,14 @@ impl Origin {
             .as_ref()
             .is_some_and(|owner| owner.evidence == Evidence::UnknownOwner)
             || ids.iter().any(|id| id == OTHER_PEOPLE) && evidence_for_owner(subject, true).is_some();
-        if self.row_ids.as_ref().is_some_and(RowIds::have_other_names)
-            || tokenizer.keys().version() == KeyVersion::Two
-                && asks_for_relatives(subject, !ids.is_empty(), tokenizer.rules())
-        {
+        let has_relatives = tokenizer.keys().version() == KeyVersion::Two
+            && asks_for_relatives(subject, !ids.is_empty(), tokenizer.rules());
+        if has_relatives || self.row_ids.as_ref().is_some_and(RowIds::have_other_names) {
             document.distrust_names();
         }
         document.note_subject(subject);
-        document.attribute_to(ids, has_things, tokenizer.keys());
+        // A list of somebody's relatives says something about them too.
+        document.attribute_to(ids, has_things || has_relatives, tokenizer.keys());
         document
     }
 
@@ -180,6 +180,10 @@ impl Origin {
             _ if matches!(self.row_ids, Some(RowIds::Unclear | RowIds::UnclearBesideOtherNames))
                 && (keys.version() == KeyVersion::Two || keys.stores_people()) =>
             {
+                Some((String::new(), Evidence::OtherTable))
+            }
+            // A patient's contacts have a table of their own.
+            ([_, ..], _) if keys.version() == KeyVersion::Two && asks_for_contacts(&subject, tokenizer.rules()) => {
                 Some((String::new(), Evidence::OtherTable))
             }
             ([id], Some(evidence)) if id != OTHER_PEOPLE => Some((id.clone(), evidence)),
@@ -297,6 +301,12 @@ fn asks_for_relatives(subject: &str, names_people: bool, rules: &Rules) -> bool 
     field_words(subject).last().is_some_and(|word| {
         is_word_for_relative(word) && !rules.cover_people(word) && (names_people || !word.starts_with("child"))
     })
+}
+
+/// Returns whether a path or a tool returns contacts, although the rules are for patients.
+fn asks_for_contacts(subject: &str, rules: &Rules) -> bool {
+    let is_word = |word: &String| ["contacts", "kin"].contains(&word.as_str());
+    rules.cover_only_patients() && field_words(subject).last().is_some_and(is_word)
 }
 
 /// Returns whether `path` is like `/patients/doctors`. `/patients/same-doctor` returns patients.

@@ -16,6 +16,10 @@ use crate::stale_integers::IntegerSearch;
 use crate::written_notes::NoteRisk;
 use crate::{Origin, Session, SharedStandIns};
 
+/// What a program can do about a false date. Without it, a PUT would delete the real one.
+const PARTIAL_WRITE_ADVICE: &str =
+    "select the record by its id and change only the other fields, with PATCH and never with a PUT of the whole record";
+
 impl Session {
     /// Notes a field of `json` that must not be stored, if the request can write.
     pub(crate) fn check_fields(&self, origin: &mut Origin, json: &str) -> Result<(), symbolon_tokenizer::Error> {
@@ -109,8 +113,8 @@ impl Session {
                 field => (format!("'{field}'"), field.to_owned()),
             };
             return Err(usage(format!(
-                "this write has a date in {place}, and one that comes from a shifted date would be false; leave it out and select \
-                 records by their ids, or if such dates are real, the user can add new_dates = [\"{entry}\"] at the top of the rules of {}",
+                "this write has a date in {place}, and one that comes from a shifted date would be false; {PARTIAL_WRITE_ADVICE}, \
+                 or if such dates are real, the user can add new_dates = [\"{entry}\"] at the top of the rules of {}",
                 self.rule_set()
             )));
         }
@@ -192,6 +196,11 @@ impl Session {
         }
         if tokenizer.keys().version() == KeyVersion::Two {
             self.check_new_dates(origin, &tokenizer)?;
+            if origin.unsafe_fields.has_disguised_stand_in {
+                return Err(usage(
+                    "this write has a stand-in in base64 or divided among several fields, where it does not turn back; send it whole and as plain text, or leave it out",
+                ));
+            }
             if let Some(field) = &origin.unsafe_fields.copied_field {
                 return Err(usage(format!(
                     "this patch copies '{}' to another field, whose rule could show its real value; write the value itself",
@@ -283,8 +292,8 @@ impl Session {
 
 fn repeated_date(day: &str) -> Error {
     usage(format!(
-        "this write repeats the date {}, which was moved, so it would store a false date or select another day's record; leave it \
-         out, or if the date is real, name its person and write it in a run that has not fetched their record",
+        "this write repeats the date {}, which was moved, so it would store a false date or select another day's record; \
+         {PARTIAL_WRITE_ADVICE}, or if the date is real, name its person and write it in a run that has not fetched their record",
         printable(day)
     ))
 }

@@ -51,12 +51,16 @@ impl WrittenDates {
                 .last()
                 .is_some_and(|word| word == "version" || word == "model")
         };
-        let is_listed =
-            |name: &str| rules.accept_dates_in(name) || name.split("__").any(|part| rules.accept_dates_in(part));
         for date in rules.dates_in(field, text).into_iter().filter(|_| !is_version()) {
             let label = label_at_end_of(&text[..date.start]).filter(|_| field.is_empty() || may_have_statement(field));
             let name = label.unwrap_or(field);
-            if date.is_today || parents.iter().map(String::as_str).chain([field, name]).any(is_listed) {
+            if date.is_today
+                || parents
+                    .iter()
+                    .map(String::as_str)
+                    .chain([field, name])
+                    .any(|name| is_listed(name, rules))
+            {
                 self.accepted_days.insert(date.day.clone());
             } else if is_paired {
                 self.unlisted_field.get_or_insert_with(|| name.to_owned());
@@ -64,6 +68,39 @@ impl WrittenDates {
                 self.unpaired_days.insert(date.day.clone());
             }
             self.fields_by_day.entry(date.day).or_insert_with(|| name.to_owned());
+        }
+    }
+
+    /// Notes a `text` in or below a field for dates that is in no known format, or is only a part of a date.
+    pub(crate) fn add_unreadable(&mut self, rules: &Rules, place: &DatePlace<'_>, text: &str) {
+        let names = || {
+            place
+                .parents
+                .iter()
+                .rev()
+                .take(2)
+                .map(String::as_str)
+                .chain([place.field])
+        };
+        let is_placeholder = ["0", "-1"].contains(&text)
+            || ["0000", "0001", "1800", "9999"]
+                .iter()
+                .any(|year| text.starts_with(year));
+        // The name of a time zone can have a digit.
+        if self.unlisted_field.is_none()
+            && text.starts_with(|sign: char| !sign.is_alphabetic())
+            && text.contains(char::is_numeric)
+            && !is_placeholder
+            && let Some(field) = names().find(|name| rules.have_date_in(name))
+            && rules.dates_in(field, text).iter().all(|date| !date.is_today)
+            && !place
+                .parents
+                .iter()
+                .map(String::as_str)
+                .chain([place.field])
+                .any(|name| is_listed(name, rules))
+        {
+            self.unlisted_field = Some(field.split('(').next().unwrap_or(field).to_owned());
         }
     }
 
@@ -97,6 +134,12 @@ impl WrittenDates {
             .or_else(|| self.fields_by_day.get(unpaired_day?));
         field.map(String::as_str)
     }
+}
+
+/// Returns whether `new_dates` has the field in a `name` such as `day`, `day__gte` or `day(1i)`.
+fn is_listed(name: &str, rules: &Rules) -> bool {
+    let mut parts = name.split("__").flat_map(|part| part.split('('));
+    rules.accept_dates_in(name) || parts.any(|part| rules.accept_dates_in(part))
 }
 
 /// Returns the `day` at the end of `WHERE day >= '` and of `day:`.

@@ -8,6 +8,7 @@ use symbolon_tokenizer::{
     PersonToken, RestoredValue, Tokenizer, find_tokens, is_name_token, with_plain_hyphens, with_usual_prefixes,
 };
 
+use crate::disguised_stand_ins::{decoded_text, has_divided_number};
 use crate::fhir_patches::patched_resources;
 use crate::named_people::{
     ASSIGNING_OPERATORS, PEOPLE_MAX, Reach, StoredValue, assignments, bound_values, has_parameters,
@@ -52,6 +53,8 @@ pub(crate) struct UnsafeFields {
     pub(crate) has_unparsed_write: bool,
     /// A kept field that a script mentions, whose request has a name or an email address.
     pub(crate) in_script: Option<String>,
+    /// Whether a stand-in is in base64 or in several members, where it does not turn back.
+    pub(crate) has_disguised_stand_in: bool,
     /// A field with hidden values that a patch copies to another one.
     pub(crate) copied_field: Option<String>,
     pub(crate) notes: WrittenNotes,
@@ -222,6 +225,17 @@ impl<'a> FieldChecker<'a> {
                         && !may_have_statement(field)
                         && self.path.last().is_some_and(|name| name != "value");
                     self.note_dates(field, text.as_str(), is_paired);
+                    if is_paired && !self.is_in_read && !self.may_be_search {
+                        let place = DatePlace {
+                            parents: &self.path,
+                            field,
+                            is_paired,
+                        };
+                        self.found
+                            .dates
+                            .add_unreadable(self.tokenizer.rules(), &place, text.as_str());
+                    }
+                    self.check_encoded_text(field, text.as_str());
                 }
             }
             Value::Array(items) => {
@@ -271,6 +285,7 @@ impl<'a> FieldChecker<'a> {
                 self.note_conditions(field, members);
                 let (is_patch, patched_path) = (members.iter().any(|(name, _)| name == "path"), path_in_patch(members));
                 self.check_copy(members);
+                self.found.has_disguised_stand_in |= has_divided_number(members, self.tokenizer);
                 for (name, value) in members {
                     let outer_depth = self.enter(name);
                     let name = Some(last_name_in(name))
@@ -342,6 +357,15 @@ impl<'a> FieldChecker<'a> {
         let depth = self.path.len();
         self.path.extend(names_in_path(name));
         depth
+    }
+
+    /// Checks a `text` that may be in base64, as the notes of FHIR are.
+    fn check_encoded_text(&mut self, field: &str, text: &str) {
+        let Some(text) = decoded_text(text) else { return };
+        self.found.has_disguised_stand_in |= find_tokens(&text).next().is_some();
+        if self.tokenizer.rules().writes_fhir() {
+            self.check_date(field, &text);
+        }
     }
 
     /// Notes an operation of a JSON Patch that copies a hidden value to another field, whose rule may show it.

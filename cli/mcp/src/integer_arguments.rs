@@ -16,8 +16,10 @@ impl IntegerArguments {
         let tool_name = tool.get("name").and_then(Value::as_str).unwrap_or_default().to_owned();
         let (mut integers, mut others) = (BTreeSet::new(), BTreeSet::new());
         if let Some(schema) = tool.get_mut("inputSchema") {
+            let whole_schema = schema.clone();
             visit_properties(schema, false, &mut |name, is_nested, schema| {
                 if have_tokens(name) {
+                    inline_integer(schema, &whole_schema);
                     let is_integer = !schema.to_string().contains("\"string\"") && accept_strings(schema);
                     let names = if is_integer { &mut integers } else { &mut others };
                     names.insert((name.to_owned(), is_nested));
@@ -46,6 +48,23 @@ impl IntegerArguments {
             }
         }
         result + &arguments[position..]
+    }
+}
+
+/// Replaces the `$ref` in the `schema` of an argument by its definition, if that is an integer. Others may share it.
+fn inline_integer(schema: &mut Value, whole_schema: &Value) {
+    let pointer = schema
+        .get("$ref")
+        .and_then(|reference| reference.as_str()?.strip_prefix('#'));
+    let definition = pointer.and_then(|pointer| whole_schema.pointer(pointer)?.as_object());
+    if let Some(definition) =
+        definition.filter(|definition| definition.get("type").is_some_and(|name| name == "integer"))
+        && let Value::Object(members) = schema
+    {
+        members.remove("$ref");
+        for (keyword, content) in definition {
+            members.entry(keyword).or_insert_with(|| content.clone());
+        }
     }
 }
 
@@ -143,6 +162,18 @@ mod tests {
             r#"{"id": 7, "ids": [8, "009"], "mrn": "7", "limit": "7"}"#
         );
         assert_eq!(integers.with_numbers("other", arguments.into()), arguments);
+    }
+
+    #[test]
+    fn an_integer_behind_a_reference_takes_a_token_and_its_definition_stays() {
+        let mut tool = json!({"name": "find", "inputSchema": {"properties": {"id": {"$ref": "#/$defs/Id"}}, "$defs": {"Id": {"type": "integer"}}}});
+        let mut integers = IntegerArguments::default();
+        integers.accept_tokens(&mut tool, |_| true);
+        assert_eq!(
+            tool["inputSchema"],
+            json!({"properties": {"id": {"type": ["integer", "string"]}}, "$defs": {"Id": {"type": "integer"}}})
+        );
+        assert_eq!(integers.with_numbers("find", r#"{"id":"7"}"#.into()), r#"{"id":7}"#);
     }
 
     #[test]

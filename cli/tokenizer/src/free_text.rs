@@ -15,7 +15,7 @@ use crate::keys::{KeyVersion, Person, PersonToken, is_integer_stand_in};
 use crate::known_values::{AMBIGUOUS_ID, KnownValues};
 use crate::notices::NoticeKind;
 use crate::numbers::{digit_groups, digits_of, without_country_code};
-use crate::patterns::{could_be_amount, find_labelled_names, find_patterns};
+use crate::patterns::{could_be_amount, find_labelled_names, find_patterns, is_number_of_thing};
 use crate::related_people::RelatedPerson;
 use crate::rules::{Kind, PersonForm};
 use crate::stand_ins::StandInWriter;
@@ -509,6 +509,14 @@ impl StandInWriter<'_> {
                 Replacement::Field(Kind::Number | Kind::IntegerId | Kind::Person(PersonForm::Integer), _)
                     if self.tokenizer.keys.version() == KeyVersion::Two
                         && could_be_amount(text, finding.range.clone())
+                        && !self.is_ruled_member(&text[..finding.range.start]) =>
+                {
+                    None
+                }
+                // An invoice can have the number of a person by chance.
+                Replacement::Field(Kind::Number | Kind::Person(PersonForm::Integer), _)
+                    if self.tokenizer.keys.version() == KeyVersion::Two
+                        && is_number_of_thing(text, finding.range.clone())
                         && !self.is_ruled_member(&text[..finding.range.start]) =>
                 {
                     None

@@ -7,6 +7,8 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 
+use unicode_normalization::char::is_combining_mark;
+
 use crate::REPLACEMENTS_MAX;
 use crate::csv::SEPARATORS;
 use crate::ordinary_words::is_negation;
@@ -76,7 +78,10 @@ pub(crate) fn find_with_other_punctuation<'a>(
 /// Returns the length of the words at the beginning of `text`, if they have the letters of `name`.
 fn length_of_same_letters(name: &str, text: &str) -> Option<usize> {
     let mut rest = text;
-    for letter in name.chars().filter(|sign| sign.is_alphanumeric()) {
+    for letter in name
+        .chars()
+        .filter(|sign| sign.is_alphanumeric() || is_unspaced(*sign) && is_combining_mark(*sign))
+    {
         rest = rest
             .strip_prefix([' ', '\'', '-'])
             .unwrap_or(rest)

@@ -116,6 +116,10 @@ const PLACEHOLDERS: [&str; 20] = [
 
 /// The words that stand for the name of a newborn or for an address, if there are several of them and no others.
 const DESCRIPTIONS: &str = "baby boy care female girl home infant male newborn nursing residential twin";
+/// The words for "not" and "without" in other languages that are surnames too, at least without their accents.
+const NEGATIONS: [&str; 10] = [
+    "chưa", "kein", "không", "nie", "non", "não", "pas", "sans", "sem", "sin",
+];
 /// The degrees after a name that are also orders or abbreviations in notes.
 const CREDENTIALS: [&str; 10] = ["DO", "OD", "PA", "PA-C", "NP", "RN", "PT", "OT", "DC", "MA"];
 
@@ -161,6 +165,27 @@ pub(crate) fn is_negation(text: &str, range: Range<usize>) -> bool {
     let follows_title = previous.contains(char::is_lowercase)
         && ["mr", "mrs", "ms", "miss", "dr", "prof"].contains(&&*previous.to_ascii_lowercase());
     let follows_word = before.trim_end_matches(' ').ends_with(char::is_alphabetic);
+    let (word, next) = match word.to_lowercase() {
+        // A Korean name is followed by a form of address.
+        _ if word == "안" => (
+            "no",
+            next.filter(|next| {
+                !["씨", "님", "환자", "선생", "양", "군"]
+                    .iter()
+                    .any(|title| next.starts_with(title))
+            }),
+        ),
+        lower if !NEGATIONS.contains(&&*lower) => (word, next),
+        lower => {
+            let next = next.or(after
+                .strip_prefix('-')
+                .filter(|rest| lower == "non" && rest.starts_with(char::is_lowercase)));
+            (
+                if lower == word { "no" } else { "No" },
+                next.filter(|next| next.starts_with(char::is_lowercase)),
+            )
+        }
+    };
     let is_negation = match (word, next) {
         ("no", Some(_)) => true,
         ("No", Some(next)) => {

@@ -2,31 +2,26 @@
 
 use std::sync::Arc;
 
-use crate::dates::{Shift, is_date};
+use crate::dates::Shift;
 use crate::document::{Field, Part};
 use crate::envelopes::{
-    has_things, is_id_of_response, is_named_thing, is_type_of_other_range, is_type_of_patients, is_type_wrapper,
-    is_wrapper, stated_type, type_among,
+    is_id_of_response, is_type_of_other_range, is_type_of_patients, is_wrapper, stated_type, type_among,
 };
 use crate::field_names::{
-    has_fixed_format, has_only_staff, is_foreign_key, is_full_name, is_label_of_item, is_other_role, is_plain_name,
-    is_subject_of_record, is_word_for_person, is_word_for_relative, kind_of_parent, kind_of_people, names_own_birthday,
-    personal_kind, precedes_person, stem_of,
+    has_only_staff, is_foreign_key, is_full_name, is_other_role, is_plain_name, is_subject_of_record,
+    is_word_for_patient, is_word_for_person, is_word_for_relative, kind_of_people, precedes_person,
 };
-use crate::field_words::{ends_with_word, field_words, has_id_abbreviation};
 use crate::implied_owners::{Evidence, ImpliedOwner};
-use crate::json::{Value, is_identifier, is_number};
+use crate::json::{Value, is_identifier};
 use crate::keys::KeyVersion;
-use crate::name_owners::{class_of_thing_name, has_other_owner, is_role_at_work};
+use crate::name_owners::{has_other_owner, is_role_at_work};
 use crate::notices::NoticeKind;
-use crate::ordinary_words::is_answer;
-use crate::person_fields::{PersonFields, is_name_of_type, is_named_id};
+use crate::person_fields::{PersonFields, is_named_id};
 use crate::person_ids::{has_thousands, id_in_link, ids_in_cell, is_person_id};
 use crate::place::Place;
 use crate::planner::{Planner, type_name};
 use crate::record_forms::{FormVerdict, field_names, has_grouped_identity};
-use crate::rules::{Kind, Rule, normalize};
-use crate::value_classes::ValueClass;
+use crate::rules::{Kind, Rule};
 
 /// The people of an object or a row.
 #[derive(Default)]
@@ -39,6 +34,8 @@ pub(crate) struct Owners {
     pub(crate) is_thing: bool,
     /// Whether the object only refers to its person, so that its names may be a doctor's, a contact's or a test's.
     pub(crate) has_doubtful_names: bool,
+    /// Whether that person is a patient, so that a contact or a user is somebody else.
+    pub(crate) refers_to_patient: bool,
     /// Whether the object only encloses people's records, as a ward or a message does.
     pub(crate) is_envelope: bool,
     /// Whether the object has the name or the birthday of the first of its `people`.
@@ -66,7 +63,9 @@ impl Owners {
         self.is_thing && (is_plain_name(name) || is_full_name(name) || name == "attributes")
             || self.has_doubtful_names
                 && !value.is_array()
-                && kind_of_people(name).is_none()
+                && kind_of_people(name).is_none_or(|kind| {
+                    self.refers_to_patient && ["contact", "employee", "resident", "user"].contains(&kind)
+                })
                 && !matches!(value, Value::Object(members) if has_grouped_identity(members))
     }
 }
@@ -390,7 +389,12 @@ impl<'a> Planner<'a> {
                 .all(|(_, rule)| is_foreign_key(&rule.field) || is_subject_of_record(&rule.field));
         // The people's own records have a birthday, or their id in `id`.
         owners.has_doubtful_names = refers_to_person
-            && (self.rules.name_person("id") || (fields.has_id || !fields.has_personal_name) && has_birthdays());
+            && (self.rules.name_person("id") || (fields.has_id || !fields.has_usual_name) && has_birthdays());
+        owners.refers_to_patient = owners.has_doubtful_names
+            && fields
+                .named_ids
+                .iter()
+                .all(|(_, rule)| is_word_for_patient(&rule.field));
         let mut ids = fields.named_ids;
         if ids.is_empty() {
             ids = if fields.own_ids.is_empty() {
@@ -572,147 +576,4 @@ impl<'a> Planner<'a> {
         self.fields.truncate(first_field);
         self.leave_out(NoticeKind::NoPersonField, &rule.field)
     }
-
-    /// Notes the personal values in a field that is removed, because free text may repeat them. `names` are those of the
-    /// field and of its parent, which is empty for the person's own object.
-    pub(crate) fn note_removed_value(&mut self, value: &Value, names: [&str; 2], person: Option<usize>) {
-        let names = match names {
-            [wrapper, name] if is_name_of_type(wrapper) => [name, ""],
-            names => names,
-        };
-        let (Some(position), [name, _]) = (person, names) else {
-            return;
-        };
-        match value {
-            Value::Scalar(scalar) if scalar.is_boolean() => {}
-            Value::Scalar(scalar) => {
-                let kind = personal_kind(names)
-                    .or_else(|| personal_kind(names.map(stem_of)))
-                    .or_else(|| kind_by_ending(name))
-                    .or_else(|| {
-                        kind_of_parent(names[1]).filter(|kind| {
-                            is_label_of_item(&normalize(name))
-                                && (*kind == Kind::Name || is_contact_detail(names[1], scalar.canonical()))
-                        })
-                    })
-                    .or_else(|| {
-                        (scalar.canonical().contains(char::is_numeric) && names_own_birthday(name))
-                            .then_some(Kind::Date(Shift::Birthday))
-                    })
-                    .filter(|kind| fits_kind(name, scalar.canonical(), *kind));
-                let class = kind.map(|kind| match kind {
-                    Kind::Name => {
-                        class_of_thing_name(name, names[1], self.keys.version()).unwrap_or(ValueClass::Display)
-                    }
-                    // Other digits would pass for a real result.
-                    Kind::Number
-                        if self.keys.version() == KeyVersion::Two && !has_fixed_format(&normalize(stem_of(name))) =>
-                    {
-                        ValueClass::Alias
-                    }
-                    Kind::Number => ValueClass::Number,
-                    Kind::Date(_) => ValueClass::Birthday,
-                    _ => ValueClass::of_alias(name),
-                });
-                let class = class
-                    .or_else(|| looks_like_identifier(name, scalar.canonical()).then(|| ValueClass::of_guess(name)));
-                self.removed_values
-                    .extend(class.map(|class| (position, class, scalar.canonical().to_owned())));
-            }
-            Value::Array(items) => items
-                .iter()
-                .for_each(|item| self.note_removed_value(item, names, person)),
-            Value::Object(members)
-                if let [(wrapper, value)] = &**members
-                    && is_type_wrapper(wrapper) =>
-            {
-                self.note_removed_value(value, names, person);
-            }
-            Value::Object(members) => {
-                members
-                    .iter()
-                    .for_each(|(member, value)| self.note_removed_value(value, [member, name], person));
-            }
-            Value::Null | Value::Unreadable => {}
-        }
-    }
-}
-
-/// Returns whether the `value` of a removed field is what its `name` suggests, and no answer, result or substance.
-fn fits_kind(name: &str, value: &str, kind: Kind) -> bool {
-    match kind {
-        _ if matches!(value, "" | "NA") => false,
-        // No is a surname too.
-        Kind::Name => !is_answer(value) || ends_with_word(name, "name"),
-        Kind::Number => {
-            has_fixed_format(&normalize(name))
-                || !(value.contains('.') && is_number(value) || normalize(name) == "casnumber")
-        }
-        _ => true,
-    }
-}
-
-/// Returns whether a `value` under a label such as `phone.work` is a number or an address, and no answer like `Do not call`.
-fn is_contact_detail(parent: &str, value: &str) -> bool {
-    let is_negation = |word: &str| {
-        ["no", "not", "never", "don't"]
-            .iter()
-            .any(|other| word.eq_ignore_ascii_case(other))
-    };
-    value.contains(|sign: char| sign.is_numeric() || sign == '@')
-        || value.contains(' ') && !has_fixed_format(&normalize(parent)) && !value.split(' ').any(is_negation)
-}
-
-/// Returns the kind of a removed field such as `Previous Surname` or `Town`, for which no rule is proposed.
-fn kind_by_ending(name: &str) -> Option<Kind> {
-    const PARTS: &str = "billing birth christian family first fore given last legal maiden married middle nick sur";
-    /// A drug has such names too.
-    const GENERAL_PARTS: [&str; 7] = ["alias", "alternate", "former", "full", "other", "previous", "prior"];
-    if ["aka", "alias", "aliases", "alsoknownas", "nameatbirth"].contains(&&*normalize(name)) {
-        return Some(Kind::Name);
-    }
-    let name = name.trim_end_matches("(s)").trim_end_matches(['s', 'S']);
-    let stem = ends_with_word(name, "name").then(|| &name[..name.len() - "name".len()]);
-    let stem = stem.unwrap_or_default().trim_end_matches([' ', '_', '-']);
-    // The words in `drug_full_name` must stay in notes.
-    let is_of_other = || {
-        let words = field_words(name);
-        words
-            .first()
-            .is_some_and(|word| has_things(word) || is_named_thing(word))
-    };
-    let is_name = PARTS.split(' ').any(|part| ends_with_word(stem, part))
-        || GENERAL_PARTS.iter().any(|part| ends_with_word(stem, part)) && !is_of_other();
-    is_name
-        .then_some(Kind::Name)
-        .or(ends_with_word(name, "town").then_some(Kind::Alias))
-}
-
-/// Returns whether the value of an unknown field is probably a phone number, an address or a record number.
-fn looks_like_identifier(name: &str, value: &str) -> bool {
-    const WORDS: [&str; 5] = ["phone", "mobile", "medicalrecord", "addr", "email"];
-    /// These words can also be a part of others, or name a result.
-    const DOUBTFUL_WORDS: [&str; 6] = ["tel", "cell", "record", "chart", "contact", "member"];
-    let digit_count = value.bytes().filter(u8::is_ascii_digit).count();
-    if digit_count == 0 && !value.contains('@') {
-        return false;
-    }
-    let letters = normalize(name);
-    let is_long = digit_count >= 7 && !value.contains([':', '.']);
-    let names_number = |word: &str| {
-        let ending = letters.rsplit_once(word).map(|(_, ending)| ending);
-        ending.is_some_and(|ending| ["no", "nr", "num", "number", "id"].contains(&ending))
-    };
-    let is_called_number = || {
-        let last_word = field_words(name).pop().unwrap_or_default();
-        ["no", "nr", "num"].contains(&&*last_word)
-    };
-    let has_word = is_long && is_called_number()
-        || WORDS.iter().any(|word| letters.contains(word))
-        || (letters.contains("ssn") || letters.contains("mrn")) && has_id_abbreviation(name)
-        || letters.contains("tel") && field_words(name).iter().any(|word| word == "tel")
-        || DOUBTFUL_WORDS
-            .iter()
-            .any(|word| names_number(word) || is_long && (letters.starts_with(word) || letters.ends_with(word)));
-    has_word && !is_date(value, None)
 }

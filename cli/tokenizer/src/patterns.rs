@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 use regex::{Captures, Regex};
 
 use crate::REPLACEMENTS_MAX;
+use crate::envelopes::has_things;
 use crate::field_words::field_words;
 use crate::keys::KeyVersion;
 use crate::numbers::{check_digit, digits_of};
@@ -392,6 +393,18 @@ pub(crate) fn could_be_amount(text: &str, range: Range<usize>) -> bool {
         && (starts_with_unit(after)
             || starts_with_short_unit(after)
             || !label.ends_with("Id") && !LABELS.iter().any(|known| label.eq_ignore_ascii_case(known)))
+}
+
+/// Returns whether `range` is a short integer after a label such as `invoice no.` or `order_id`.
+pub(crate) fn is_number_of_thing(text: &str, range: Range<usize>) -> bool {
+    const LABEL_BYTES_MAX: usize = 32;
+    let before = &text[..range.start];
+    let words = field_words(&before[before.ceil_char_boundary(before.len().saturating_sub(LABEL_BYTES_MAX))..]);
+    range.len() <= crate::free_text::KEPT_DIGITS_MAX
+        && matches!(&*words, [.., noun, _] if has_things(noun) || ["case", "room", "ticket"].contains(&&**noun))
+        && words
+            .last()
+            .is_some_and(|word| ["id", "no", "nr", "number"].contains(&&**word))
 }
 
 fn follows_label(before: &str, version: KeyVersion) -> bool {

@@ -17,7 +17,9 @@ use crate::implied_owners::Evidence;
 use crate::json::{Scalar, Value, is_number};
 use crate::keys::{KeyVersion, PersonToken, is_integer_stand_in, is_name_token};
 use crate::name_owners::has_other_owner;
-use crate::person_ids::{ids_in_cell, is_indirect_link, is_person_id, is_placeholder_id, is_rounded};
+use crate::person_ids::{
+    ids_in_cell, is_indirect_link, is_link_within_other_person, is_person_id, is_placeholder_id, is_rounded,
+};
 use crate::rules::{Kind, Rule, Rules, normalize};
 
 /// The words for the people whose ids are most likely those of the rule set.
@@ -154,6 +156,8 @@ pub(crate) struct PersonFields<'v, 'r> {
     pub(crate) has_alias: bool,
     /// Whether the record has a name in a field such as `last_name`, as things do not.
     pub(crate) has_personal_name: bool,
+    /// Whether such a field says that it has a part or the whole of a name, or a patient's, as `social_worker` does not.
+    pub(crate) has_usual_name: bool,
     /// Whether the record has a name in a field called `full_name`, as a drug can too.
     pub(crate) has_full_name: bool,
     /// The field that is called like `patient_name`, if there is one.
@@ -215,6 +219,10 @@ impl<'v, 'r> PersonFields<'v, 'r> {
                 fields.patient_name = Some(&rule.field);
             }
             fields.has_full_name |= rule.kind == Kind::Name && is_full_name(name);
+            fields.has_usual_name = fields.has_usual_name
+                || rule.kind == Kind::Name
+                    && !rule.is_name_of_other
+                    && (rule.name_part.is_some() || fields.has_full_name || fields.patient_name.is_some());
             fields.has_kept_value |= rule.keeps_values();
             let is_key = is_own_key(name, Some(rule), version);
             fields.has_id |= is_key;
@@ -251,7 +259,7 @@ impl<'v, 'r> PersonFields<'v, 'r> {
             fields.listed_ids.extend(ids_in_cell(id));
             // A copy that is tokenized again would give an erased person a new id.
             let is_token = version == KeyVersion::Two && id.starts_with("TKN-") && id.parse::<PersonToken>().is_ok();
-            if is_token || is_indirect_link(id) {
+            if is_token || is_indirect_link(id) || version == KeyVersion::Two && is_link_within_other_person(id) {
                 fields.unreadable = Some(rule);
             }
             let is_missing = version == KeyVersion::Two && is_placeholder_id(id);

@@ -191,6 +191,36 @@ pub(crate) fn is_indirect_link(link: &str) -> bool {
     is_single_link(link) && PATIENT.is_match(link) && id_in_own_link(link).is_none()
 }
 
+/// Splits a link such as `/patient/v1/patients/7`, `/Patient/Details/7` or `/patient.php?id=7` into what precedes the last
+/// word for patients, and the id.
+fn split_longer_link(link: &str) -> Option<(&str, &str)> {
+    static LINK: LazyLock<Regex> = LazyLock::new(|| {
+        let (action, id) = ("details?|edit|id|show|view", r"[\w-]*\d[\w-]*");
+        crate::compile(&format!(
+            r"(?i-u)^([!-+\--:<-{{]*)/patients?(?:(?:/(?:{action}))?/|\.\w+\?id=)({id})(?:\.(?:html|json|xml))?/?$"
+        ))
+    });
+    let (_, [start, id]) = LINK.captures(link.contains('/').then_some(link)?)?.extract();
+    Some((start, id))
+}
+
+/// Returns whether a link is like `/clients/3/patients/7`, whose last id may be unique only within the first.
+pub(crate) fn is_link_within_other_person(link: &str) -> bool {
+    split_longer_link(link).is_some_and(|(start, _)| has_id_of_person(start)) && id_in_own_link(link).is_none()
+}
+
+/// Returns whether a word for people in `path` is followed by an id, and not by a version.
+pub(crate) fn has_id_of_person(path: &str) -> bool {
+    let is_version = |segment: &str| {
+        let number = segment
+            .strip_prefix(['v', 'V', 'r', 'R'])
+            .filter(|number| number.len() == 1);
+        number.is_some() || segment.contains('.') && segment.len() <= "v4.0.1".len()
+    };
+    let mut pairs = path.split('/').zip(path.split('/').skip(1));
+    pairs.any(|(name, id)| precedes_person(name) && id.contains(char::is_numeric) && !is_version(id))
+}
+
 fn is_single_link(text: &str) -> bool {
     (text.starts_with('/') || text.starts_with("http")) && !text.contains(LIST_SEPARATORS) && !text.contains(' ')
 }
@@ -313,6 +343,7 @@ pub fn usual_spelling(id: &str) -> Option<String> {
         _ => id,
     };
     let id = id_in_own_link(id)
+        .or_else(|| Some(split_longer_link(id).filter(|(start, _)| !has_id_of_person(start))?.1))
         .or_else(|| id_in_spreadsheet(id))
         .or_else(|| id_in_constructor(id))
         .unwrap_or(id);
@@ -403,6 +434,12 @@ mod tests {
             (uuid, None),
             ("1001", None),
             ("1-23", None),
+            ("https://h.example/patient/v1/patients/7", Some("7")),
+            ("http://patients/api/patients/7/", Some("7")),
+            ("/Patient/Details/7", Some("7")),
+            ("/#/patients/7", Some("7")),
+            ("/patient.php?id=7", Some("7")),
+            ("fhir/Patient/7", Some("7")),
             ("-100000001", None),
             ("-0100000001", Some("-100000001")),
             ("0035g00000AbCdE", None),

@@ -17,6 +17,7 @@ use crate::field_names::{
     embedded_subject, has_only_staff, is_word_for_attendees, is_word_for_person, is_word_for_relative,
     looks_like_field_name,
 };
+use crate::groups::{has_similar_cases, is_group};
 use crate::implied_owners::{Evidence, ImpliedOwner, people_in_framework};
 use crate::json::{Value, is_identifier};
 use crate::keyed_records::maps_with_keys_of_people;
@@ -523,13 +524,15 @@ impl<'a> Planner<'a> {
             let may_be_link = !place.is_fhir && rule.map_or(value.is_object(), |rule| rule.kind == Kind::Link);
             let is_key = is_own_key(&name, rule, self.keys.version());
             // The visits of a patient's doctor can be anybody's, and those of a relative are not the patient's.
-            let has_things_of_other = place.person.is_some()
+            let has_things_of_other = (place.person.is_some() || !owners.people.is_empty() && has_similar_cases(&name))
                 && !place.is_fhir
                 && (value.is_array() || value.is_object())
                 && self.keys.version() == KeyVersion::Two
                 && rule.is_none()
-                && (has_only_staff(place.name) || owners.people.is_empty() && is_word_for_relative(place.name))
-                && has_things(&name);
+                && (has_things(&name)
+                    && (has_only_staff(place.name)
+                        || owners.people.is_empty() && (is_word_for_relative(place.name) || is_group(place.name)))
+                    || has_similar_cases(&name));
             let is_time_of_response = may_have_own_time
                 && rule.is_some_and(|rule| rule.kind == Kind::Date(Shift::Earlier))
                 && value.as_text().is_some_and(is_present_time);
@@ -558,6 +561,7 @@ impl<'a> Planner<'a> {
                     && (value.is_array() || value.is_object())
                     && (place.is_among_things && owners.people.is_empty() && is_wrapper(&name)
                         || has_things(&name)
+|| has_things_of_other
                         // A patient whose own id was not selected is not identified by the ids in their history.
                         || is_among_people && has_name && !is_word_for_person(&name) && !is_wrapper(&name) && value.is_array()),
                 may_be_value: !has_field_names && place.rule.is_some(),

@@ -73,6 +73,8 @@ pub struct RecordReader {
     follows_empty_row: bool,
     has_one_header: bool,
     expects_unknown_headers: bool,
+    /// Whether the latest row ends with a backslash, with which MySQL continues a value in the next line.
+    may_continue_row: bool,
 }
 
 /// Returns whether a last line with one cell is neither a row with another separator, nor an id where the file was cut off.
@@ -328,6 +330,11 @@ impl RecordReader {
             self.follows_empty_row = true;
             return Ok(None);
         }
+        let ends_with_backslash = row
+            .cells
+            .last()
+            .is_some_and(|cell| !cell.is_quoted && cell.text.ends_with('\\'));
+        let continues_row = std::mem::replace(&mut self.may_continue_row, ends_with_backslash);
         let Some(table) = &mut self.table else { return Ok(None) };
         if table.has_swallowed_rows(&row.cells) {
             return Err(Error::MisplacedQuote(line));
@@ -373,7 +380,9 @@ impl RecordReader {
         match (row.cells.len(), columns.names.len()) {
             (found, expected) if found == expected => Ok(Some(Record::Row(columns, table.in_order(row.cells)))),
             // A footer, such as psql's number of rows, is the last line. Elsewhere, the row has another separator.
-            (1, _) if self.unread().trim().is_empty() && texts().all(|text| could_be_footer(text)) => {
+            (1, _)
+                if !continues_row && self.unread().trim().is_empty() && texts().all(|text| could_be_footer(text)) =>
+            {
                 self.has_dropped_text = true;
                 Ok(None)
             }

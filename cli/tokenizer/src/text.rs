@@ -103,16 +103,17 @@ pub(crate) fn continues_word(sign: char) -> bool {
     sign.is_alphanumeric() && !is_unspaced(sign)
 }
 
-/// Returns whether `sign` is a letter or a digit, or joins two letters in a script of India.
+/// Returns whether `sign` is a letter or a digit, or joins two letters in a script of India, or is a tone mark in Thai or Lao.
 fn is_in_word(sign: char) -> bool {
-    sign.is_alphanumeric() || matches!(sign, '\u{900}'..='\u{dff}') && is_combining_mark(sign)
+    sign.is_alphanumeric() || matches!(sign, '\u{900}'..='\u{eff}') && is_combining_mark(sign)
 }
 
 /// Returns the words of a name that have at least two characters.
 pub(crate) fn words(name: &str) -> impl Iterator<Item = &str> {
     let words = name.split(|sign: char| !is_in_word(sign) && sign != '_');
     // A suffix can follow the mark that ends a Tamil name.
-    let words = words.map(|word| word.trim_end_matches(|sign: char| !sign.is_alphanumeric() && sign != '_'));
+    let words = words
+        .map(|word| word.trim_end_matches(|sign: char| !sign.is_alphanumeric() && sign != '_' && !is_unspaced(sign)));
     words.filter(|word| word.chars().nth(1).is_some())
 }
 
@@ -285,6 +286,10 @@ impl FoldedText {
             range = self.labelled_number(range)?;
         }
         let (value, after) = (&self.text[range.clone()], &self.text[range.end..]);
+        // With a tone mark, a Thai syllable is another word.
+        if after.starts_with(|sign| is_unspaced(sign) && is_combining_mark(sign)) {
+            return None;
+        }
         // Some programs append `.0` to integers.
         let has_zero = after
             .strip_prefix(".0")

@@ -12,7 +12,7 @@ const NEUTRAL_OFFSETS: [i32; 3] = [0, 14, -12];
 static TIME_OF_DAY: LazyLock<Regex> = LazyLock::new(|| {
     crate::compile(concat!(
         r"^(?:(?<gap>T|,? +)(?<hour>[0-9]{1,2}):(?<minute>[0-9]{2})(?<seconds>:[0-9]{2}(?:[.,][0-9]{1,9})?)?",
-        r"(?<half>[ \u{a0}\u{202f}]?[AaPp][Mm])?(?<label> ?(?:Z|UTC|GMT)?)",
+        r"(?<half>[ \u{a0}\u{202f}]?[AaPp](?:[Mm]|\.[ \u{a0}\u{202f}]?[Mm]\.))?(?<label> ?(?:Z|UTC|GMT)?)",
         r"(?<offset>(?<offset_hours>[+-][0-9]{2})(?::?(?<offset_minutes>[0-9]{2}))?)?",
         r"(?:(?<zone>\[(?:Africa|America|Asia|Atlantic|Australia|Etc|Europe|Indian|Pacific|US|Canada)/[A-Za-z0-9_/+-]{2,30}\])",
         r"|\[(?:UTC|GMT)\]|\+0000 UTC)?|Z)$"
@@ -23,7 +23,7 @@ static TIME_OF_DAY: LazyLock<Regex> = LazyLock::new(|| {
 static OTHER_TIME_OF_DAY: LazyLock<Regex> = LazyLock::new(|| {
     let (hour, sixtieth) = ("(?:[01][0-9]|2[0-4])", "[0-5][0-9]");
     crate::compile(&format!(
-        r"^(?::{hour}(?::{sixtieth}){{1,2}}| {hour}(?:\.{sixtieth}){{2}}|[ T]?{hour}(?:{sixtieth}){{1,2}})(?:\.[0-9]{{1,9}})?(?: [AP]M)?$"
+        r"^(?::{hour}(?::{sixtieth}){{1,2}}| (?:{hour}|[0-9])(?:\.{sixtieth}){{2}}|[ T]?{hour}(?:{sixtieth}){{1,2}})(?:\.[0-9]{{1,9}})?(?: [AP]M)?$"
     ))
 });
 

@@ -266,6 +266,11 @@ impl Tokenizer {
         self.moved_dates.appear_in(text)
     }
 
+    /// Returns whether `digits` are those of a stand-in that this run has shown.
+    pub fn has_shown_number(&self, digits: &str) -> bool {
+        self.shown_numbers.get(digits).is_some()
+    }
+
     /// Returns whether `field` is for birthdays.
     pub fn has_birthday_in(&self, field: &str) -> bool {
         let rule = self.rules.for_column(field);

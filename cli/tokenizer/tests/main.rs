@@ -20,6 +20,7 @@ mod kinds;
 mod known_values;
 mod nearby_values;
 mod notes;
+mod other_owners;
 mod owners;
 mod prompts;
 mod properties;

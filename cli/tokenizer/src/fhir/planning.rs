@@ -10,7 +10,7 @@ use crate::dates::{Shift, is_date};
 use crate::document::Part;
 use crate::field_names::precedes_person;
 use crate::json::{Scalar, Value};
-use crate::keys::KeyVersion;
+use crate::keys::{KeyVersion, PersonToken};
 use crate::notices::NoticeKind;
 use crate::ordinary_words::TITLES;
 use crate::place::Place;
@@ -111,6 +111,13 @@ impl<'a> Planner<'a> {
             }
             _ => None,
         };
+        // A copy that is tokenized again would give an erased person a new id.
+        let is_from_copy = subject_id
+            .as_ref()
+            .is_some_and(|id| id.starts_with("TKN-") && id.parse::<PersonToken>().is_ok());
+        if is_from_copy && self.keys.stores_people() && self.keys.version() == KeyVersion::Two {
+            return self.leave_out(NoticeKind::Unidentified, "subject");
+        }
         let has_person = subject_id.is_some() || place.person.is_some();
         if !has_person && self.keys.stores_people() && hides_its_patient(&resource, definition) {
             return self.leave_out(NoticeKind::Unidentified, "subject");

@@ -7,6 +7,7 @@ use regex::Regex;
 
 use super::Definition;
 use crate::json::is_identifier;
+use crate::person_ids::has_id_of_person;
 
 /// The parts of a literal reference.
 pub(crate) struct Reference<'a> {
@@ -36,7 +37,8 @@ impl<'a> Reference<'a> {
             .split_once("/patient")
             .map(|(_, rest)| rest.trim_start_matches('s'));
         let has_two_ids = folders.contains("Patient/")
-            || after_patient.is_some_and(|rest| rest.starts_with('/') && rest.matches(char::is_numeric).count() > 2);
+            || after_patient.is_some_and(|rest| rest.starts_with('/') && rest.matches(char::is_numeric).count() > 2)
+                && has_id_of_person(folders);
         // The resource's own id loses this ending too.
         let id = id
             .strip_suffix(".0")

@@ -55,8 +55,12 @@ impl Rules {
         if let Some(day) = rule.and_then(|rule| day_of(value, rule.date_format.as_deref())) {
             return WrittenDate::new(0, day).into_iter().collect();
         }
+        let integer = rule.and(value.parse::<i64>().ok());
+        if let Some(day) = integer.and_then(|integer| day_of(value, Some(format_of_integer(integer)?))) {
+            return WrittenDate::new(0, day).into_iter().collect();
+        }
         // Any other field can have a year by chance.
-        if is_month(value) && (rule.is_some() || self.writes_fhir()) || rule.is_some() && is_year(value) {
+        if is_month(value) && (rule.is_some() || self.writes_fhir()) || is_year(value) && self.have_date_in(field) {
             return vec![WrittenDate {
                 start: 0,
                 day: value.to_owned(),
@@ -97,6 +101,20 @@ impl Rules {
         readings
     }
 
+    /// Returns whether a member of this `name` is for dates, or for a part of one, as Rails's `dob(1i)` is.
+    pub fn have_date_in(&self, name: &str) -> bool {
+        let name = name.split('(').next().unwrap_or(name);
+        match self.for_column(name) {
+            Some(rule) => matches!(rule.kind, Kind::Date(_)),
+            None => {
+                self.writes_fhir()
+                    && (name.ends_with("Date")
+                        || name.ends_with("DateTime")
+                        || ["date", "start", "end"].contains(&name))
+            }
+        }
+    }
+
     /// Returns whether a write may have any date in a member or a column of this `name`.
     pub fn accept_dates_in(&self, name: &str) -> bool {
         let is_listed = |entry: &String| entry == ALL_FIELDS || normalize(entry) == normalize(name);
@@ -127,6 +145,16 @@ fn dates_with_month_names(text: &str) -> impl Iterator<Item = WrittenDate> {
     })
 }
 
+/// Returns the format that an `integer` in a field for dates most likely has.
+fn format_of_integer(integer: i64) -> Option<&'static str> {
+    match integer.unsigned_abs() {
+        18_010_101..22_220_101 if integer > 0 => Some("YYYYMMDD"),
+        ..100_000 => None,
+        100_000..10_000_000_000 => Some("unix"),
+        _ => Some("unix-ms"),
+    }
+}
+
 fn is_year(text: &str) -> bool {
     text.len() == "2026".len() && text.parse().is_ok_and(|year| REAL_YEARS.contains(&year))
 }
@@ -152,6 +180,8 @@ mod tests {
             ("day", "2026-03", "2026-03"),
             ("day", "2026", "2026"),
             ("day", "7 days", ""),
+            ("day", "20260301", "2026-03-01"),
+            ("day", "-367113600000", "1958-05-15"),
             ("seen", "1772357400000", "2026-03-01"),
             ("seen", "0", ""),
             ("due", "eq2026-03-01T09:30:00Z", "2026-03-01"),

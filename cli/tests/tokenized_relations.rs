@@ -1,0 +1,57 @@
+//! Tests what `run --proxy` does with values that are spread over several members or records, against real nodes.
+
+use std::fs;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use serde_json::json;
+
+use crate::on_a_cluster::World;
+use crate::tokenized_apis::after;
+use crate::tokenized_writes::{JSON_HEAD, start_writer};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stand_in_is_not_stored_in_base64_or_in_parts() {
+    let world = World::with_rule_set("--key prod/clinic --rule patient_id=person --rule phone=number").await;
+    let (api, agent) = start_writer(&world);
+    api.respond(
+        JSON_HEAD,
+        br#"{"patient_id":"77","name":"Smith","phone":"415-555-2671"}"#,
+    );
+    let patient = agent.curl("$clinic/patients/77");
+    let [name, phone] = ["name", "phone"].map(|field| after(&patient, &format!(r#""{field}":""#)));
+    for (body, expected) in [
+        (
+            json!({"data": BASE64_STANDARD.encode(format!("Ms {name}"))}),
+            ["403", "in base64"],
+        ),
+        (
+            json!({"area_code": phone[..3], "number": phone[4..]}),
+            ["403", "divided"],
+        ),
+        (
+            json!({"data": BASE64_STANDARD.encode("She may go home"), "area_code": "628", "number": "5550143"}),
+            ["200", "OK"],
+        ),
+    ] {
+        fs::write(world.path("body.json"), body.to_string()).unwrap();
+        agent.expect("--json @body.json $clinic/documents", expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_contact_is_no_patient_and_a_list_of_relatives_needs_its_patients_key() {
+    let world = World::with_rule_set(
+        "--store --key prod/clinic --rule id=person --rule patient_id=person --rule last_name=name",
+    )
+    .await;
+    world.expect_exit(
+        0,
+        "symbolon data hide research patients.csv && symbolon data erase research 12345 --yes",
+    );
+    let (api, agent) = start_writer(&world);
+    api.respond(JSON_HEAD, br#"[{"id":103,"last_name":"Nowak"}]"#);
+    assert!(!agent.curl("$clinic/patients/7/emergency_contacts").contains("TKN-"));
+    agent.expect("$clinic/patients/7/children", ["200", "TKN-"]);
+    agent.expect("$clinic/patients/12345/children", ["403", "was erased"]);
+}

@@ -1,0 +1,26 @@
+//! Recognizes the members of a person's record that lead to other people's visits.
+
+use crate::envelopes::{NAME_BYTES_MAX, is_named_thing};
+use crate::field_names::is_shared_by_people;
+use crate::field_words::field_words;
+
+/// Returns whether an object of this `name` is a ward, a household or the like, which several people have in common.
+pub(crate) fn is_group(name: &str) -> bool {
+    const GROUPS: &str = "cohort families family group household studies study trial";
+    let is_listed = |word: &str| {
+        GROUPS
+            .split(' ')
+            .any(|other| other == word || word.strip_suffix('s') == Some(other))
+    };
+    // The results of a test inside a record are that person's.
+    name.len() <= NAME_BYTES_MAX
+        && !is_named_thing(name)
+        && field_words(name).last().is_some_and(|word| {
+            is_listed(word) || is_shared_by_people(word.strip_suffix('s').unwrap_or(word)) && !is_named_thing(word)
+        })
+}
+
+/// Returns whether a member is like `similar_cases`.
+pub(crate) fn has_similar_cases(name: &str) -> bool {
+    ["similar", "comparable"].iter().any(|word| name.starts_with(word))
+}

@@ -1,0 +1,124 @@
+//! A name, a word or a record is not taken for the patient's if it is somebody else's, or an ordinary word.
+
+use serde_json::json;
+use symbolon_tokenizer::{Error, FHIR_RULES, KeyVersion, Rules};
+
+use crate::{Run, blank, rules};
+
+fn new_run(fields: &str, stores_people: bool) -> Run {
+    Run::with_keys(rules(fields), stores_people, KeyVersion::Two)
+}
+
+#[test]
+fn a_name_under_an_unknown_heading_does_not_let_the_patients_notes_pass() {
+    for (heading, is_own) in [
+        ("social_worker", false),
+        ("rn", false),
+        ("contact_name", false),
+        ("patient_name", true),
+        ("last_name", true),
+    ] {
+        let mut run = new_run(
+            &format!("patient_id=person; dob=birthday; note=text; {heading}=name"),
+            false,
+        );
+        let shown = run.hide(&format!("patient_id,{heading},note\n7,Kern,Mrs Quigley came\n"));
+        assert_eq!(shown.contains("came"), is_own, "{heading}");
+    }
+}
+
+#[test]
+fn a_note_loses_the_surnames_and_the_ids_of_removed_columns() {
+    for (heading, value) in [
+        ("Familienname", "Quigley"),
+        ("Last Name (Legal)", "Quigley"),
+        ("name_family", "Quigley"),
+        ("spouse_name", "Quigley"),
+        ("national_id", "850515123"),
+        ("nino", "QQ123456C"),
+        ("drivers_license", "D1234567"),
+    ] {
+        let mut run = new_run("id=person; name=name; note=text", false);
+        let shown = run.hide(&format!("id,name,{heading},note\n7,Ann,{value},See {value} today\n"));
+        assert!(blank(&shown).ends_with(",See _ today\n"), "{shown}");
+    }
+}
+
+#[test]
+fn a_name_takes_no_negation_and_no_part_of_a_thai_word() {
+    for (name, note, expected) in [
+        ("ไม้ ใจดี", "ไม่แพ้ยา", "ไม่แพ้ยา"),
+        ("ต้น ใจดี", "คุณต้นมา", "คุณ_มา"),
+        ("Lan Khổng", "không dị ứng, bà Khổng đến", "không dị ứng, bà _ đến"),
+        (
+            "Ana Sin",
+            "Sin alergia. Vino la Sra. Sin.",
+            "Sin alergia. Vino la Sra. _.",
+        ),
+        ("Ana Non", "non-smoker", "non-smoker"),
+    ] {
+        let shown =
+            new_run("id=person; name=name; note=text", false).json(&json!({"id": 7, "name": name, "note": note}));
+        assert_eq!(blank(shown["note"].as_str().unwrap()), expected);
+    }
+}
+
+#[test]
+fn the_visits_of_a_patients_ward_are_nobodys() {
+    let visits = json!([{"id": 12, "code": "B20"}]);
+    for (member, value, is_own) in [
+        ("ward", json!({"visits": visits}), false),
+        ("household", json!({"visits": visits}), false),
+        ("similar_cases", visits.clone(), false),
+        ("chart", json!({"visits": visits}), true),
+    ] {
+        let mut run = new_run("id=person; last_name=name; code=keep", true);
+        run.release("7");
+        let shown = run.hide(&json!({"id": 7, "last_name": "Kern", member: value}).to_string());
+        assert!(shown.contains("last_name"), "{shown}");
+        assert_eq!(shown.contains("B20"), is_own, "{member}");
+    }
+}
+
+#[test]
+fn a_record_is_left_out_if_its_link_or_its_token_may_hide_an_erased_id() {
+    let (link, token) = ("/clients/3/patients/7", "TKN-vmdinaeltzj6");
+    let mut run = new_run("patient_id=person; code=keep", true);
+    run.release(link);
+    assert!(!run.hide(&format!("patient_id,code\n{link},B20\n")).contains("B20"));
+    let mut run = Run::with_keys(Rules::parse(FHIR_RULES).unwrap(), true, KeyVersion::Two);
+    run.release(token);
+    let condition = json!({"resourceType": "Condition", "code": {"text": "HIV"}, "subject": {"reference": format!("Patient/{token}")}});
+    assert!(!run.hide(&condition.to_string()).contains("HIV"));
+}
+
+#[test]
+fn a_version_in_the_base_of_a_reference_is_no_patient() {
+    let mut run = Run::with_keys(Rules::parse(FHIR_RULES).unwrap(), false, KeyVersion::Two);
+    let shown = run.json(
+        &json!({"resourceType": "Condition", "subject": {"reference": "https://h/patients/fhir/4.0.1/Patient/7"}}),
+    );
+    assert_eq!(
+        blank(shown["subject"]["reference"].as_str().unwrap()),
+        "https://h/patients/fhir/4.0.1/Patient/_"
+    );
+}
+
+#[test]
+fn an_invoice_does_not_get_the_number_of_a_patient() {
+    let mut run = new_run("id=person number; name=name", false);
+    run.json(&json!({"id": 12500, "name": "Ann Kern"}));
+    assert_eq!(blank(&run.prompt("Cancel invoice no. 12500")), "Cancel invoice no. _");
+    assert!(!run.prompt("Patient no. 12500").contains("TKN"));
+}
+
+#[test]
+fn the_second_line_of_a_value_is_no_footer_and_more_times_are_read() {
+    let table = b"id,note\n7,Seen\\\nNo penicillin\n";
+    let result = new_run("id=person; note=keep", false).stream(table, None, usize::MAX);
+    assert!(matches!(result, Err(Error::WrongCellCount { line: 3, .. })));
+    for time in [" 12:00:00 a.m.", " 0.00.00"] {
+        let shown = new_run("id=person; day=date", false).json(&json!({"id": 7, "day": format!("2026-03-01{time}")}));
+        assert!(shown["day"].as_str().unwrap().ends_with(time));
+    }
+}
