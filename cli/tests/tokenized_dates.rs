@@ -72,6 +72,23 @@ async fn a_date_is_stored_only_in_a_listed_field() {
         ),
         ("visits/list", json!({"filter": {"admitted": "2026-03-15"}}), "200"),
         ("visits/2026-03-15", json!({}), "403"),
+        ("visits", json!({"admitted": "May 2026"}), "403"),
+        (
+            "db",
+            json!({"sql": "BEGIN move_visits(7, DATE '2026-03-15'); END;"}),
+            "403",
+        ),
+        (
+            "query",
+            json!({"action": "delete", "where": {"admitted": "2026-03-15"}}),
+            "403",
+        ),
+        (
+            "visits/_search",
+            json!({"reason": "BRCA1 mutation", "admitted": "2026-03-15"}),
+            "200",
+        ),
+        ("db", json!({"find": "visits", "sort": {"admitted": 1}}), "200"),
         (
             "visits",
             json!({"admitted": {"$date": {"$numberLong": "-367113600000"}}}),

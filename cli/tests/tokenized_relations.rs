@@ -22,6 +22,10 @@ async fn a_stand_in_is_not_stored_in_base64_or_in_parts() {
     let [name, phone] = ["name", "phone"].map(|field| after(&patient, &format!(r#""{field}":""#)));
     for (body, expected) in [
         (
+            json!({"url": format!("data:text/plain;base64,{}", BASE64_STANDARD.encode(name.as_bytes()))}),
+            ["403", "in base64"],
+        ),
+        (
             json!({"data": BASE64_STANDARD.encode(format!("Ms {name}"))}),
             ["403", "in base64"],
         ),

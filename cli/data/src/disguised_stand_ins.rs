@@ -1,7 +1,7 @@
 //! Finds the stand-ins in a write that do not turn back, because the program has encoded or divided them.
 
 use base64::Engine as _;
-use base64::prelude::BASE64_STANDARD;
+use base64::prelude::BASE64_STANDARD_NO_PAD;
 use symbolon_tokenizer::Tokenizer;
 use symbolon_tokenizer::json::Value;
 
@@ -12,10 +12,12 @@ const NUMBER_DIGITS_MIN: usize = 9;
 /// The length beyond which a value is no part of a phone number.
 const PART_BYTES_MAX: usize = 9;
 
-/// Returns what `text` encodes, if that is text in base64.
-pub(crate) fn decoded_text(text: &str) -> Option<String> {
+/// Returns the bytes that `text` encodes, if that is base64 or a URL with it.
+pub(crate) fn decoded_bytes(text: &str) -> Option<Vec<u8>> {
+    let text = text.split_once(";base64,").map_or(text, |(_, data)| data);
     let text = Some(text).filter(|text| text.len() >= ENCODED_BYTES_MIN && !text.contains(' '))?;
-    String::from_utf8(BASE64_STANDARD.decode(text.replace(['\r', '\n'], "")).ok()?).ok()
+    let text = text.replace(['\r', '\n', '='], "").replace('-', "+").replace('_', "/");
+    BASE64_STANDARD_NO_PAD.decode(text).ok()
 }
 
 /// Returns whether neighbouring `members`, such as an area code and a number, have the digits of one stand-in.

@@ -13,7 +13,7 @@ const LABEL_BYTES_MAX: usize = 96;
 const OPERATOR_WORDS: &str =
     "and between date datetime eq ge gt gte in le lt lte ne not t timestamp timestamptz to to_date z";
 /// The words at the end of a path that only looks for records.
-const SEARCH_WORDS: &str = "aggregate count filter find group list lookup query scroll search";
+const SEARCH_WORDS: &str = "aggregate count filter find group list lookup scroll search";
 
 /// The dates that one request has.
 #[derive(Default)]
@@ -86,9 +86,12 @@ impl WrittenDates {
             || ["0000", "0001", "1800", "9999"]
                 .iter()
                 .any(|year| text.starts_with(year));
-        // The name of a time zone can have a digit.
+        let name = place.parents.last().map_or(place.field, String::as_str);
+        // In MongoDB, a 1 sorts, selects or removes a field.
+        let is_flag = text == "1" && !name.contains('(') && rules.have_date_in(name);
         if self.unlisted_field.is_none()
-            && text.starts_with(|sign: char| !sign.is_alphabetic())
+            && !is_flag
+            && !name.to_ascii_lowercase().ends_with("zone")
             && text.contains(char::is_numeric)
             && !is_placeholder
             && let Some(field) = names().find(|name| rules.have_date_in(name))

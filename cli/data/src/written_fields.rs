@@ -8,7 +8,7 @@ use symbolon_tokenizer::{
     PersonToken, RestoredValue, Tokenizer, find_tokens, is_name_token, with_plain_hyphens, with_usual_prefixes,
 };
 
-use crate::disguised_stand_ins::{decoded_text, has_divided_number};
+use crate::disguised_stand_ins::{decoded_bytes, has_divided_number};
 use crate::fhir_patches::patched_resources;
 use crate::named_people::{
     ASSIGNING_OPERATORS, PEOPLE_MAX, Reach, StoredValue, assignments, bound_values, has_parameters,
@@ -361,10 +361,13 @@ impl<'a> FieldChecker<'a> {
 
     /// Checks a `text` that may be in base64, as the notes of FHIR are.
     fn check_encoded_text(&mut self, field: &str, text: &str) {
-        let Some(text) = decoded_text(text) else { return };
-        self.found.has_disguised_stand_in |= find_tokens(&text).next().is_some();
-        if self.tokenizer.rules().writes_fhir() {
-            self.check_date(field, &text);
+        let Some(bytes) = decoded_bytes(text) else { return };
+        self.found.has_disguised_stand_in |= find_tokens(&String::from_utf8_lossy(&bytes)).next().is_some();
+        // An image has dates of its own.
+        if self.tokenizer.rules().writes_fhir()
+            && let Ok(text) = std::str::from_utf8(&bytes)
+        {
+            self.check_date(field, text);
         }
     }
 
@@ -680,7 +683,8 @@ impl<'a> FieldChecker<'a> {
         }
     }
 
-    /// Checks the dates in a `value` that is bound to `field`. A driver may have put it into a list, or into an object that states its type.
+    /// Checks the dates in a `value` that is bound to `field`. A driver may have put it into a list, or into an object
+    /// that states its type.
     fn check_dates(&mut self, field: &str, value: &Value) {
         match value {
             Value::Scalar(text) => self.check_date(field, text.as_str()),

@@ -50,8 +50,14 @@ pub(crate) fn is_query(text: &str) -> bool {
     let mut words = code
         .split(|sign: char| sign.is_whitespace() || "(;".contains(sign))
         .filter(|word| !word.is_empty());
-    let verb = words.next().unwrap_or_default();
-    let has_verb = ["begin", "explain", "match", "select", "with"]
+    // In PL/SQL, any calls can follow `BEGIN`.
+    let is_preamble = |word: &&str| {
+        ["begin", "only", "read", "transaction"]
+            .iter()
+            .any(|other| word.eq_ignore_ascii_case(other))
+    };
+    let verb = words.find(|word| !is_preamble(word)).unwrap_or_default();
+    let has_verb = ["explain", "match", "select", "with"]
         .iter()
         .any(|other| verb.eq_ignore_ascii_case(other));
     (has_verb && !words.any(|word| word.eq_ignore_ascii_case("delete")) || is_graphql_request("query", text))
@@ -66,11 +72,19 @@ pub(crate) fn is_query_with_values(items: &[Value]) -> bool {
     items.first().and_then(Value::as_text).is_some_and(is_select) && !items.iter().any(has_write_statement)
 }
 
-/// Returns whether any string in `value` may be a statement that changes records.
+/// Returns whether `value` has a statement that may change records.
 pub(crate) fn has_write_statement(value: &Value) -> bool {
     match value {
         Value::Array(items) => items.iter().any(has_write_statement),
-        Value::Object(members) => members.iter().any(|(_, value)| has_write_statement(value)),
+        Value::Object(members) => {
+            // The terms of a search can have the same words.
+            let may_be_code =
+                |(name, value): &&(String, Value)| value.as_text().is_none() || name != "q" && may_have_statement(name);
+            members
+                .iter()
+                .filter(may_be_code)
+                .any(|(_, value)| has_write_statement(value))
+        }
         value => value.as_text().is_some_and(|text| {
             let has_verb = || {
                 text.split([' ', '\n', '(', '{']).any(|word| {

@@ -51,8 +51,8 @@ pub(crate) struct CaptionFilter {
     counts: [usize; IdForm::COUNT],
     /// The latest id that was a number, without its prefix.
     last_number: String,
-    /// The length of the latest id that was hexadecimal, and had both digits and letters.
-    hexadecimal_length: usize,
+    /// The length of the latest id that had a letter after a digit, as a random code does.
+    code_length: usize,
 }
 
 impl CaptionFilter {
@@ -70,8 +70,11 @@ impl CaptionFilter {
         };
         let form = IdForm::of(id);
         let is_caption = self.is_unlike_record(&row, id, form);
-        if is_hexadecimal(id) && id.contains(char::is_alphabetic) && id.contains(char::is_numeric) {
-            self.hexadecimal_length = id.len();
+        if id
+            .trim_start_matches(|sign: char| !sign.is_numeric())
+            .contains(char::is_alphabetic)
+        {
+            self.code_length = id.len();
         }
         if form == IdForm::Number {
             id.trim_matches(|sign: char| !sign.is_numeric())
@@ -119,7 +122,8 @@ impl CaptionFilter {
             IdForm::Word if self.is_usual(form) => false,
             // A random id can lack digits by chance.
             IdForm::Word
-                if is_hexadecimal(id) && (id.len() >= RANDOM_DIGITS_MIN || id.len() == self.hexadecimal_length) =>
+                if is_hexadecimal(id) && id.len() >= RANDOM_DIGITS_MIN
+                    || id.len() == self.code_length && (is_hexadecimal(id) || !id.contains(char::is_lowercase)) =>
             {
                 false
             }

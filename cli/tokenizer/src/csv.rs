@@ -355,7 +355,7 @@ fn column_names(cells: &[Cell], score: &dyn Fn(&str) -> usize) -> Vec<String> {
 
 /// Returns whether `text` has a field on each line, as in `name,Ann Smith`. A line such as `status,active` would pass for its header.
 fn has_fields_in_first_column(text: &str, separator: char, score: &dyn Fn(&str) -> usize) -> bool {
-    const FIGURE_BYTES_MAX: usize = 8;
+    const FIGURE_BYTES_MAX: usize = 5;
     let rows = text
         .lines()
         .take(2 * HEADER_ROWS_MAX)

@@ -1,6 +1,6 @@
 //! Recognizes the members of a person's record that lead to other people's visits.
 
-use crate::envelopes::{NAME_BYTES_MAX, is_named_thing};
+use crate::envelopes::{NAME_BYTES_MAX, has_things, is_named_thing};
 use crate::field_names::is_shared_by_people;
 use crate::field_words::field_words;
 
@@ -12,9 +12,10 @@ pub(crate) fn is_group(name: &str) -> bool {
             .split(' ')
             .any(|other| other == word || word.strip_suffix('s') == Some(other))
     };
-    // The results of a test inside a record are that person's.
+    // The results of a test, and the orders in an `order_group`, are that person's.
     name.len() <= NAME_BYTES_MAX
         && !is_named_thing(name)
+        && !matches!(&*field_words(name), [first, _, ..] if has_things(first) && first != "study")
         && field_words(name).last().is_some_and(|word| {
             is_listed(word) || is_shared_by_people(word.strip_suffix('s').unwrap_or(word)) && !is_named_thing(word)
         })

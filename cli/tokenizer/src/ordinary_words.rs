@@ -116,10 +116,12 @@ const PLACEHOLDERS: [&str; 20] = [
 
 /// The words that stand for the name of a newborn or for an address, if there are several of them and no others.
 const DESCRIPTIONS: &str = "baby boy care female girl home infant male newborn nursing residential twin";
-/// The words for "not" and "without" in other languages that are surnames too, at least without their accents.
-const NEGATIONS: [&str; 10] = [
-    "chưa", "kein", "không", "nie", "non", "não", "pas", "sans", "sem", "sin",
+/// The words for "not" and "without" in other languages that are names too, at least with other accents or a capital.
+const NEGATIONS: [&str; 12] = [
+    "Chưa", "Không", "chưa", "kein", "không", "nie", "non", "não", "pas", "sans", "sem", "sin",
 ];
+/// The first syllables of the usual verbs after the Korean word for "not", which is also the surname An.
+const KOREAN_VERB_STARTS: [char; 12] = ['돼', '되', '됨', '맞', '먹', '받', '아', '좋', '하', '함', '해', '했'];
 /// The degrees after a name that are also orders or abbreviations in notes.
 const CREDENTIALS: [&str; 10] = ["DO", "OD", "PA", "PA-C", "NP", "RN", "PT", "OT", "DC", "MA"];
 
@@ -165,29 +167,11 @@ pub(crate) fn is_negation(text: &str, range: Range<usize>) -> bool {
     let follows_title = previous.contains(char::is_lowercase)
         && ["mr", "mrs", "ms", "miss", "dr", "prof"].contains(&&*previous.to_ascii_lowercase());
     let follows_word = before.trim_end_matches(' ').ends_with(char::is_alphabetic);
-    let (word, next) = match word.to_lowercase() {
-        // A Korean name is followed by a form of address.
-        _ if word == "안" => (
-            "no",
-            next.filter(|next| {
-                !["씨", "님", "환자", "선생", "양", "군"]
-                    .iter()
-                    .any(|title| next.starts_with(title))
-            }),
-        ),
-        lower if !NEGATIONS.contains(&&*lower) => (word, next),
-        lower => {
-            let next = next.or(after
-                .strip_prefix('-')
-                .filter(|rest| lower == "non" && rest.starts_with(char::is_lowercase)));
-            (
-                if lower == word { "no" } else { "No" },
-                next.filter(|next| next.starts_with(char::is_lowercase)),
-            )
-        }
-    };
     let is_negation = match (word, next) {
         ("no", Some(_)) => true,
+        ("non", _) if after.starts_with('-') => true,
+        ("안", Some(next)) => next.starts_with(KOREAN_VERB_STARTS),
+        (word, Some(_)) if NEGATIONS.contains(&word) => true,
         ("No", Some(next)) => {
             !next.is_empty() && (!follows_word || !previous.starts_with(char::is_uppercase) && previous != "patient")
         }

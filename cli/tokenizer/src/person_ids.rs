@@ -347,6 +347,10 @@ pub fn usual_spelling(id: &str) -> Option<String> {
         .or_else(|| id_in_spreadsheet(id))
         .or_else(|| id_in_constructor(id))
         .unwrap_or(id);
+    let id = [".html", ".xml"]
+        .iter()
+        .find_map(|extension| id.strip_suffix(extension))
+        .unwrap_or(id);
     let id = &*percent_decode_str(id).decode_utf8().unwrap_or(id.into());
     let has_letters = id.contains(|sign: char| sign.is_alphanumeric() && !sign.is_ascii_digit());
     let digits = digits_of(id);
@@ -439,6 +443,7 @@ mod tests {
             ("/Patient/Details/7", Some("7")),
             ("/#/patients/7", Some("7")),
             ("/patient.php?id=7", Some("7")),
+            ("/patients/7.xml", Some("7")),
             ("fhir/Patient/7", Some("7")),
             ("-100000001", None),
             ("-0100000001", Some("-100000001")),

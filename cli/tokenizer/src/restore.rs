@@ -331,11 +331,7 @@ impl IssuedStandIns {
         if argument.contains("TKN-\n") || argument.contains("TKN-\r\n") {
             return Err(Error::UnknownToken("the token that a line break divides".to_owned()));
         }
-        // In `TKN-based`, the letters are a word.
-        let is_token = |fragment: &&str| {
-            fragment.contains(|sign: char| sign.is_ascii_digit() || sign == '_') || self.begins_name_token(fragment)
-        };
-        if let Some(fragment) = find_damaged_tokens(argument).find(is_token) {
+        if let Some(fragment) = self.find_cut_token(argument) {
             return Err(Error::UnknownToken(fragment.to_owned()));
         }
         let is_address = argument.starts_with(['/', 'h']) && !argument.contains(' ');
@@ -399,6 +395,20 @@ impl IssuedStandIns {
         self.restored.extend(restored);
         self.owners.extend(owners);
         Ok(result)
+    }
+
+    /// Returns the first damaged token in `argument`. In `TKN-based`, the letters are a word.
+    fn find_cut_token<'t>(&self, argument: &'t str) -> Option<&'t str> {
+        const SEARCHES_MAX: usize = 16;
+        let is_token = |(position, fragment): &(usize, &str)| {
+            *position >= SEARCHES_MAX
+                || fragment.contains(|sign: char| sign.is_ascii_digit() || sign == '_')
+                || self.originals.iter().any(|(token, _)| token.starts_with(fragment))
+        };
+        find_damaged_tokens(argument)
+            .enumerate()
+            .find(is_token)
+            .map(|(_, fragment)| fragment)
     }
 
     fn begins_name_token(&self, start: &str) -> bool {

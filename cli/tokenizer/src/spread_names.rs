@@ -58,15 +58,15 @@ pub(crate) fn separated_values(text: &str) -> impl Iterator<Item = [Range<usize>
     labelled.chain(cells.filter_map(|parts| Some([parts.get(1)?.range(), parts.get(2)?.range()])))
 }
 
-/// Returns the first words of the cells at the same position in two lists with labels such as `last_name`, as in a table with a column for
-/// each person.
+/// Returns the first words of the cells at the same position in two lists with labels such as `last_name`, as in a
+/// table with a column for each person.
 pub(crate) fn values_in_columns(text: &str) -> impl Iterator<Item = [Range<usize>; 2]> {
     static LIST: LazyLock<Regex> = LazyLock::new(|| {
         crate::compile(r"(?i-u:(?:first|given|fore|last|family|sur)[-_ ]?name)((?::(?:\r?\n *- [^\n]*)+)|[^\n]*)")
     });
     static WORD: LazyLock<Regex> = LazyLock::new(|| crate::compile(r"[\p{L}\p{N}][\p{L}\p{M}\p{N}'’-]*"));
     let cells_of = |list: regex::Match<'_>| -> Vec<Range<usize>> {
-        let has_separators = list.as_str().contains(['|', ',', ';', '\t', '\n']);
+        let has_separators = list.as_str().contains(['|', ',', ';', '\t', '\n']) || list.as_str().trim().contains("  ");
         let words = WORD
             .find_iter(list.as_str())
             .map(|word| list.start() + word.start()..list.start() + word.end());

@@ -36,6 +36,10 @@ fn a_prompt_with_a_column_for_each_person_loses_their_names() {
             "First name: Marta has no allergy\nLast name: Kowalczyk",
             "First name: _ has no allergy\nLast name: _",
         ),
+        (
+            "first_name  Mary Ann  Marta\nlast_name  Lee  Kowalczyk",
+            "first_name  Mary Ann  _\nlast_name  Lee  _",
+        ),
         ("A baby girl, a nursing home", "A baby girl, a nursing home"),
     ] {
         assert_eq!(blank(&run.prompt(text)), expected);

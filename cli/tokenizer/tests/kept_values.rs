@@ -43,6 +43,7 @@ fn a_kept_id_that_is_unlike_those_of_its_table_is_a_caption() {
         "Subject 1,,1,7\nSubject 2,ICU,,7\n",
         "79D67F,ICU,1,7\n42C6C6,,1,7\nBECBDE,,1,7\n",
         "1A00,ICU,1,7\n1001,,1,7\n1002,,1,7\nBEEF,,1,7\n",
+        "1A2345,ICU,1,7\n2B3456,ICU,1,7\nKXQZPM,ICU,1,7\n",
         "a4f0c9e1,ICU,1,7\nabcdefab,,1,7\n",
         "1001,ICU,1,7\nTEMP-1002,,1,7\npt-1003,,1,7\nx@y.org,,1,7\nTemp-1004,ICU,,7\nabcdefab,ICU,,7\n",
     ] {

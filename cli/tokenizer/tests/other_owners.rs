@@ -50,11 +50,8 @@ fn a_name_takes_no_negation_and_no_part_of_a_thai_word() {
         ("ไม้ ใจดี", "ไม่แพ้ยา", "ไม่แพ้ยา"),
         ("ต้น ใจดี", "คุณต้นมา", "คุณ_มา"),
         ("Lan Khổng", "không dị ứng, bà Khổng đến", "không dị ứng, bà _ đến"),
-        (
-            "Ana Sin",
-            "Sin alergia. Vino la Sra. Sin.",
-            "Sin alergia. Vino la Sra. _.",
-        ),
+        ("Ana Sin", "Sin vino sin alergia", "_ vino sin alergia"),
+        ("안 지우", "약 안 먹음, 안 교수 내원", "약 안 먹음, _ 교수 내원"),
         ("Ana Non", "non-smoker", "non-smoker"),
     ] {
         let shown =
@@ -70,6 +67,7 @@ fn the_visits_of_a_patients_ward_are_nobodys() {
         ("ward", json!({"visits": visits}), false),
         ("household", json!({"visits": visits}), false),
         ("similar_cases", visits.clone(), false),
+        ("order_group", json!({"orders": visits}), true),
         ("chart", json!({"visits": visits}), true),
     ] {
         let mut run = new_run("id=person; last_name=name; code=keep", true);

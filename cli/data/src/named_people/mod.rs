@@ -419,7 +419,12 @@ pub(crate) fn in_json(json: &Value, subject: &str, rules: &Rules, ids: &mut Vec<
         add_all(named, selects_others, ids);
     }
     walk_member("", json, [subject, ""], rules, ids);
-    if !ids.is_empty() && adds_results(json) {
+    let names_person = |part: &Value| {
+        let mut named = Vec::new();
+        walk_member("knn", part, [subject, "knn"], rules, &mut named);
+        !named.is_empty()
+    };
+    if !ids.is_empty() && adds_results(json, &names_person) {
         add(OTHER_PEOPLE, ids);
     }
 }

@@ -7,13 +7,13 @@ use symbolon_tokenizer::{Evidence, field_words};
 use super::filters::is_syntax;
 
 /// The words in the names of the members that hold for all results, or that only wrap a request or its values.
-const RESTRICTING_WORDS: &str = "add all and args arguments attribute attributes bind bindings binds body bool compound condition conditions \
-    constant constraints create criteria data doc entry eq equal equals expr expression field fields filter filters groups id ids in \
-    input insert is item items key keys knn link links long m match metadata must n number object objects of oid on options page parameter \
-    parameters params patch payload pipeline post properties put queries query record records reference relationships request resource row rows s \
-    score search selector set some stages string subject term terms to update upsert value values variables vars where";
-/// The members that add results from elsewhere.
-const ADDING_MEMBERS: [&str; 4] = ["$unionWith", "knn", "retriever", "sub_searches"];
+const RESTRICTING_WORDS: &str = "add all and args arguments attribute attributes bind bindings binds body bool by \
+    clause compound condition conditions constant constraints context create criteria data doc entry eq equal equals \
+    expr expression field fields filter filters groups id ids in input insert is item items json key keys knn kwargs \
+    link links long m match metadata must n nested number object objects of oid on options page parameter parameters \
+    params patch payload phrase pipeline post properties put queries query record records reference relationships \
+    request resource retriever row rows s score search selector set some stages standard string subject term terms \
+    to update upsert value values variables vars where";
 
 /// Returns whether a person inside the member `name`, whose value is an object or a list of those, is that of all results.
 pub(super) fn may_restrict(name: &str) -> bool {
@@ -25,14 +25,15 @@ pub(super) fn may_restrict(name: &str) -> bool {
     is_syntax(name) || precedes_person(name) || field_words(name).iter().all(is_known)
 }
 
-/// Returns whether a request has a part that adds results to those of its conditions.
-pub(super) fn adds_results(request: &Value) -> bool {
+/// Returns whether a request has a part that adds results to those of its conditions. A search for the nearest neighbours
+/// does not if it `names_person` itself.
+pub(super) fn adds_results(request: &Value, names_person: &impl Fn(&Value) -> bool) -> bool {
     match request {
-        Value::Array(items) => items.iter().any(adds_results),
-        Value::Object(members) => members.iter().any(|(name, value)| {
-            // A search for the nearest neighbours can have the filter itself.
-            let has_own_filter = name == "knn" && value.member("filter").is_some();
-            ADDING_MEMBERS.contains(&name.as_str()) && !has_own_filter || adds_results(value)
+        Value::Array(items) => items.iter().any(|item| adds_results(item, names_person)),
+        Value::Object(members) => members.iter().any(|(name, value)| match name.as_str() {
+            "knn" => !names_person(value),
+            "$unionWith" | "sub_searches" => true,
+            _ => adds_results(value, names_person),
         }),
         value => value.as_text().is_some_and(|text| text.contains("$unionWith")),
     }
@@ -69,6 +70,8 @@ mod tests {
             (r#"{"query":TERM,"knn":{"field":"v"}}"#, false),
             (r#"{"query":{"function_score":{"functions":[{"filter":TERM}]}}}"#, false),
             (r#"{"query":{"boosting":{"negative":TERM}}}"#, false),
+            (r#"{"query":TERM,"knn":{"filter":{"term":{"status":"open"}}}}"#, false),
+            (r#"{"knn":[{"filter":TERM}]}"#, true),
             (r#"{"rescore":{"query":TERM}}"#, false),
             (r#"{"query":{"compound":{"mustNot":[TERM]}}}"#, false),
             (r#"{"filters":[TERM,{"code":"B20"}],"condition":"OR"}"#, false),

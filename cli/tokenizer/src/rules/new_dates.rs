@@ -135,13 +135,17 @@ fn dates_with_month_names(text: &str) -> impl Iterator<Item = WrittenDate> {
             r"(\d\d?)(?:st|nd|rd|th|\.)?",
         );
         crate::compile(&format!(
-            r"(?i-u)\b(?:{day}[ /-]?(?:of )?{month},?[ /-]?|{month} {day},? )(\d{{4}})\b"
+            r"(?i-u)(?:{day}[ /-]?(?:of )?{month},?[ /-]?|\b{month} {day},? )(\d{{4}}|\d\d\b)"
         ))
     });
     DATE.captures_iter(text).filter_map(|parts| {
         let (day, month) = (parts.get(1).or(parts.get(4))?, parts.get(2).or(parts.get(3))?);
-        let date = format!("{} {} {}", day.as_str(), month.as_str(), parts.get(5)?.as_str());
-        WrittenDate::new(parts.get(0)?.start(), day_of(&date, None)?)
+        // In `May 5, 20 mg`, the last number is no year.
+        let year = parts
+            .get(5)
+            .filter(|year| year.len() == "YYYY".len() || !parts[0].contains(' '))?;
+        let date = format!("{} {} {}", day.as_str(), month.as_str(), year.as_str());
+        WrittenDate::new(parts.get(0)?.start(), day_of(&date, Some("DD MMM YY"))?)
     })
 }
 
@@ -198,6 +202,11 @@ mod tests {
                 "2026-03-01 2026-03-02 2026-03-03",
             ),
             ("sql", "WHERE day = '01/03/26'", "2026-03-01"),
+            (
+                "note",
+                "scan_05-May-2026T10, 06-May-26, May 7, 20 mg",
+                "2026-05-05 2026-05-06",
+            ),
             ("code", "2026", ""),
             ("code", "E11.9 1.2.3 123-45-6789 10.0.0.1 1-0-1", ""),
         ] {
