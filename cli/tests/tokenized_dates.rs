@@ -111,6 +111,7 @@ async fn a_date_is_stored_only_in_a_listed_field() {
             "403",
         ),
         ("visits/list -X PUT", json!({"admitted": "2026-03-15"}), "403"),
+        ("visits/list -X PUT", json!({"start": "2026-03-15"}), "200"),
         (
             "query",
             json!({"sql": "UPDATE visits SET admitted = '2026-03-15'"}),
@@ -233,6 +234,19 @@ async fn a_fhir_resource_is_not_written_back_with_its_moved_dates() {
     condition["onsetDateTime"] = json!("2026-03-01");
     fs::write(world.path("body.json"), condition.to_string()).unwrap();
     agent.expect("--json @body.json $clinic/Condition", ["200", "OK"]);
+    let address = format!("Condition/{}", condition["id"].as_str().unwrap());
+    agent.expect(
+        &format!("-X PUT --json @body.json $clinic/{address}"),
+        ["403", "with PATCH"],
+    );
+    agent.expect("-X PUT --json @body.json $clinic/Condition/new-one", ["200", "OK"]);
+    let entry = json!({"resource": condition, "request": {"method": "PUT", "url": address}});
+    fs::write(
+        world.path("body.json"),
+        json!({"resourceType": "Bundle", "entry": [entry]}).to_string(),
+    )
+    .unwrap();
+    agent.expect("--json @body.json $clinic/fhir", ["403", "with PATCH"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

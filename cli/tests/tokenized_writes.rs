@@ -13,7 +13,7 @@ pub(crate) const JSON_HEAD: &str = "200 OK\r\ncontent-type: application/json";
 pub(crate) fn start_writer(world: &World) -> (Api, Agent) {
     world.expect_exit(
         0,
-        r#"symbolon get data/research/rules --reveal | sed 's|^allow = .*|allow = ["POST /**", "PATCH /**"]|' |
+        r#"symbolon get data/research/rules --reveal | sed 's|^allow = .*|allow = ["POST /**", "PATCH /**", "PUT /**"]|' |
             symbolon put data/research/rules -"#,
     );
     let api = Api::start();

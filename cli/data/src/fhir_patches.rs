@@ -1,7 +1,8 @@
-//! Turns the operations of a FHIR patch into parts of a resource, so that they can be checked like one.
+//! Turns the operations of a FHIR patch into parts of a resource, so that they can be checked like one, and
+//! recognizes the updates that are no patches.
 
-use symbolon_tokenizer::DEPTH_MAX;
 use symbolon_tokenizer::json::Value;
+use symbolon_tokenizer::{DEPTH_MAX, find_tokens, unescape, with_usual_prefixes};
 
 /// Returns a resource for each operation of a JSON Patch or a FHIRPath Patch, with only the element that it sets.
 /// `request_path` is like `/fhir/Condition/7`.
@@ -22,6 +23,23 @@ pub(crate) fn patched_resources(request_path: &str, patch: &Value) -> Vec<Value>
         (_, Some(Value::Array(operations))) => operations.iter().filter_map(fhirpath_operation).collect(),
         _ => Vec::new(),
     }
+}
+
+/// Returns whether a batch or a transaction replaces a resource that the program knows only by its token.
+pub(crate) fn replaces_shown_resource(bundle: &Value) -> bool {
+    let is_replacement = |entry: &Value| {
+        let text = |name: &str| entry.member("request")?.member(name)?.as_text();
+        text("method").is_some_and(|method| method.eq_ignore_ascii_case("PUT"))
+            && text("url").is_some_and(ends_with_token)
+    };
+    matches!(bundle.member("entry"), Some(Value::Array(entries)) if entries.iter().any(is_replacement))
+}
+
+/// Returns whether the path of `address` is like `Patient/TKN-…`.
+pub(crate) fn ends_with_token(address: &str) -> bool {
+    let path = address.split('?').next().unwrap_or_default();
+    let id = path.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
+    find_tokens(&with_usual_prefixes(&unescape(id))).next().is_some()
 }
 
 fn fhirpath_operation(operation: &Value) -> Option<Value> {

@@ -140,10 +140,26 @@ impl Session {
         refusals.into_values().next().map_or(Ok(()), Err)
     }
 
+    /// Fails if a request replaces a FHIR resource that was shown. Other APIs use PUT for partial changes too.
+    fn check_no_replacement(&self, origin: &Origin) -> Result<(), Error> {
+        let tokenizer = self.tokenizer.lock();
+        match origin.unsafe_fields.replaces_shown_record
+            && tokenizer.rules().writes_fhir()
+            && tokenizer.keys().version() == KeyVersion::Two
+        {
+            true => Err(usage(
+                "a PUT replaces the whole resource, so it would delete the real dates and the elements that the rules remove; \
+                 change single elements with PATCH",
+            )),
+            false => Ok(()),
+        }
+    }
+
     /// Fails if a write would store a real value in a kept field, or names a person by a number that this run has not given out. That could be a
     /// stand-in from an earlier run, and so another person's real id. The rule sets of earlier releases accepted both.
     pub fn check_write(&self, origin: &Origin) -> Result<(), Error> {
         // These come first, because listing the field would not help.
+        self.check_no_replacement(origin)?;
         self.check_dates(origin)?;
         self.check_shown_dates(origin)?;
         let tokenizer = self.tokenizer.lock();

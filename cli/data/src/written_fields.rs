@@ -9,7 +9,7 @@ use symbolon_tokenizer::{
 };
 
 use crate::disguised_stand_ins::{decoded_bytes, has_divided_number};
-use crate::fhir_patches::patched_resources;
+use crate::fhir_patches::{patched_resources, replaces_shown_resource};
 use crate::named_people::{
     ASSIGNING_OPERATORS, PEOPLE_MAX, Reach, StoredValue, assignments, bound_values, has_parameters,
     has_syntax_of_storing, is_call, may_have_statement, resembles_storing, stored_values, with_bound_values,
@@ -55,6 +55,8 @@ pub(crate) struct UnsafeFields {
     pub(crate) in_script: Option<String>,
     /// Whether a stand-in is in base64 or in several members, where it does not turn back.
     pub(crate) has_disguised_stand_in: bool,
+    /// Whether the request replaces a whole record, of which the program has seen only a part.
+    pub(crate) replaces_shown_record: bool,
     /// A field with hidden values that a patch copies to another one.
     pub(crate) copied_field: Option<String>,
     pub(crate) notes: WrittenNotes,
@@ -157,6 +159,7 @@ impl<'a> FieldChecker<'a> {
             && document
                 .member("resourceType")
                 .is_none_or(|name| name.as_text() == Some("Parameters"));
+        self.found.replaces_shown_record |= replaces_shown_resource(&document);
         self.check_member(field, &document, false);
         if let Some(field) = self
             .kept_field_among_values(&document)

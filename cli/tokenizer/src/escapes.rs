@@ -13,7 +13,14 @@ const ENTITY_BYTES_MAX: usize = 12;
 const NON_BREAKING: [char; 4] = ['\u{a0}', '\u{202f}', '\u{2011}', '\u{2013}'];
 
 /// The tags with which search engines mark a match, even inside a word.
-pub(crate) const HIGHLIGHTS: [&str; 4] = ["<em>", "</em>", "<mark>", "</mark>"];
+pub(crate) const HIGHLIGHTS: [&str; 6] = [
+    "<em>",
+    "</em>",
+    "<mark>",
+    "</mark>",
+    "__ais-highlight__",
+    "__/ais-highlight__",
+];
 /// The elements that count as such only inside a word, because ordinary markup has them too.
 const INLINE_ELEMENTS: [&str; 7] = ["b", "strong", "span", "i", "u", "font", "hit"];
 /// The length in bytes of the longest such tag, with its attributes.
@@ -62,6 +69,7 @@ impl UnescapedText {
         };
         let may_have_escape = has_any(&['\\', '%', '&', '\x1b'])
             || has_any(&['<', '*']) && has_highlight()
+            || has_any(&['_']) && original.contains("ais-highlight__")
             || !original.is_ascii() && has_any(&NON_BREAKING);
         if !may_have_escape {
             return None;

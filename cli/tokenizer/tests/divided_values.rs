@@ -163,6 +163,16 @@ fn a_note_that_would_not_turn_back_as_it_was_is_recognized() {
 }
 
 #[test]
+fn the_tags_of_instantsearch_do_not_hide_a_name() {
+    let note = "__ais-highlight__Kow__/ais-highlight__alczyk wheezes";
+    let shown = run_with_patients().json(&json!({"id": 7, "last_name": "Kowalczyk", "note": note}));
+    assert!(
+        !shown.to_string().contains("alczyk") && shown.to_string().contains("wheezes"),
+        "{shown}"
+    );
+}
+
+#[test]
 fn a_newborn_without_a_first_name_keeps_its_notes() {
     let shown = run_with_patients()
         .json(&json!({"id": 10, "first_name": "Baby Girl", "last_name": "Okafor", "note": "Feeds well."}));
