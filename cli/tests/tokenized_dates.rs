@@ -72,6 +72,21 @@ async fn a_date_is_stored_only_in_a_listed_field() {
         ),
         ("visits/list", json!({"filter": {"admitted": "2026-03-15"}}), "200"),
         ("visits/2026-03-15", json!({}), "403"),
+        ("visits", json!({"readings": {"2026-03-15": 5}}), "403"),
+        ("visits", json!({"due": "20260315T090000Z"}), "403"),
+        ("visits", json!({"due": {"year": 2026, "month": 3, "day": 15}}), "403"),
+        ("visits", json!({"start": {"year": 2026, "month": 3, "day": 15}}), "200"),
+        ("visits?admitted__startswith=2026-03", json!({}), "403"),
+        (
+            "db",
+            json!({"sql": "DELETE FROM visits WHERE admitted LIKE '2026-03%'"}),
+            "403",
+        ),
+        (
+            "db",
+            json!({"sql": "DELETE FROM visits WHERE start LIKE '2026-03%' AND id = 2026"}),
+            "200",
+        ),
         ("visits", json!({"admitted": "May 2026"}), "403"),
         (
             "db",

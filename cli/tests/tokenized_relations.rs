@@ -59,3 +59,35 @@ async fn a_contact_is_no_patient_and_a_list_of_relatives_needs_its_patients_key(
     agent.expect("$clinic/patients/7/children", ["200", "TKN-"]);
     agent.expect("$clinic/patients/12345/children", ["403", "was erased"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_list_that_was_not_shown_whole_is_neither_replaced_nor_changed_by_position() {
+    let world = World::with_rule_set("--store --key prod/clinic --rule patient_id=person --rule drug=keep").await;
+    world.expect_exit(
+        0,
+        "symbolon data hide research patients.csv && symbolon data erase research 12345 --yes",
+    );
+    let (api, agent) = start_writer(&world);
+    let ward = json!({"patients": [{"patient_id": 12345}, {"patient_id": 7, "drugs": [{"drug": "a", "by": "Gray"}], "tags": [{"drug": "b"}]}]});
+    api.respond(JSON_HEAD, ward.to_string().as_bytes());
+    agent.curl("$clinic/wards/3");
+    for (body, expected) in [
+        (
+            json!([{"op": "remove", "path": "/patients/0"}]),
+            ["403", "a list 'patients'"],
+        ),
+        (
+            json!({"drugs": [{"drug": "a"}, {"drug": "c"}]}),
+            ["403", "a list 'drugs'"],
+        ),
+        (
+            json!([{"op": "add", "path": "/drugs/-", "value": {"drug": "c"}}]),
+            ["200", "OK"],
+        ),
+        (json!([{"op": "remove", "path": "/drugs/0"}]), ["200", "OK"]),
+        (json!({"tags": [{"drug": "b"}, {"drug": "c"}]}), ["200", "OK"]),
+    ] {
+        fs::write(world.path("body.json"), body.to_string()).unwrap();
+        agent.expect("-X PATCH --json @body.json $clinic/wards/3", expected);
+    }
+}

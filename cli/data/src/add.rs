@@ -384,6 +384,11 @@ fn check_rule_for_fhir(rule: &Rule) -> Result<(), Error> {
     if !rule.names_person() && !rule.may_apply_to_fhir() {
         say(&format!("note: FHIR R4 has no element {field}; check its spelling"));
     }
+    if rule.keeps_values() && !rule.names_person() && rule.field.ends_with(".id") {
+        say(&format!(
+            "warning: references keep their tokens, so they no longer lead to the resources of {field}"
+        ));
+    }
     if rule.names_person() && rule.field.to_ascii_lowercase().ends_with("identifier.value") {
         return Err(usage(format!("{field} cannot say whose record it is"))
             .because("resources refer to their patient by its id, so an erasure by an identifier would leave them all")

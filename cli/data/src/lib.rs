@@ -33,6 +33,7 @@ mod write_conditions;
 mod write_scripts;
 mod written_dates;
 mod written_fields;
+mod written_lists;
 mod written_notes;
 mod written_paths;
 mod written_statements;

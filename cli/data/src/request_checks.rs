@@ -212,6 +212,13 @@ impl Session {
         }
         if tokenizer.keys().version() == KeyVersion::Two {
             self.check_new_dates(origin, &tokenizer)?;
+            if let Some(list) = &origin.unsafe_fields.incomplete_list {
+                return Err(usage(format!(
+                    "this run has shown a list '{}' without some of its values, so this write could delete those or change another \
+                     item; add items one by one, or the user can give the removed fields a rule",
+                    printable(list)
+                )));
+            }
             if origin.unsafe_fields.has_disguised_stand_in {
                 return Err(usage(
                     "this write has a stand-in in base64 or divided among several fields, where it does not turn back; send it whole and as plain text, or leave it out",

@@ -212,6 +212,9 @@ impl Session {
         self.with_rules(|rules| origin.note_statements(&arguments, rules));
         let subject = named_people::subject_of_call(tool, &arguments);
         self.with_rules(|rules| named_people::in_json(&arguments, subject, rules, &mut origin.named_people));
+        if !origin.named_people.is_empty() && named_people::selects_others(tool) {
+            named_people::add(named_people::OTHER_PEOPLE, &mut origin.named_people);
+        }
         if let Value::Object(members) = &arguments {
             let is_other_key = |name| self.with_rules(|rules| named_people::is_other_key(name, rules));
             origin.has_other_key = members.iter().any(|(name, _)| is_other_key(name));

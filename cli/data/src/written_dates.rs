@@ -2,16 +2,19 @@
 //! another day's record.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
 
+use regex::Regex;
+use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{Rules, field_words};
 
-use crate::named_people::may_have_statement;
+use crate::named_people::{compile, may_have_statement};
 
 /// The number of bytes before a date in which the name of its column is looked for.
 const LABEL_BYTES_MAX: usize = 96;
 /// The words that can stand between a column and its date in a condition.
 const OPERATOR_WORDS: &str =
-    "and between date datetime eq ge gt gte in le lt lte ne not t timestamp timestamptz to to_date z";
+    "and between date datetime eq ge gt gte in le like lt lte ne not t timestamp timestamptz to to_date year z";
 /// The words at the end of a path that only looks for records.
 const SEARCH_WORDS: &str = "aggregate count filter find group list lookup scroll search";
 
@@ -94,8 +97,11 @@ impl WrittenDates {
             && !name.to_ascii_lowercase().ends_with("zone")
             && text.contains(char::is_numeric)
             && !is_placeholder
-            && let Some(field) = names().find(|name| rules.have_date_in(name))
+            && let Some(field) = names()
+                .flat_map(|name| [name, without_operator(name)])
+                .find(|name| rules.have_date_in(name))
             && rules.dates_in(field, text).iter().all(|date| !date.is_today)
+            && !rules.accept_dates_in(field)
             && !place
                 .parents
                 .iter()
@@ -104,6 +110,27 @@ impl WrittenDates {
                 .any(|name| is_listed(name, rules))
         {
             self.unlisted_field = Some(field.split('(').next().unwrap_or(field).to_owned());
+        }
+    }
+
+    /// Notes the numbers in a `statement` that follow a field for dates, as in `day LIKE '2026-03%'`.
+    pub(crate) fn add_conditions(&mut self, rules: &Rules, statement: &str) {
+        static NUMBER: LazyLock<Regex> = LazyLock::new(|| compile(r"(?-u)\b\d{4}[\w:.+-]*"));
+        for number in NUMBER.find_iter(statement) {
+            let before = &statement[..number.start()];
+            // The end of a date such as 03/15/2026 is no number of its own.
+            let field = label_at_end_of(before).filter(|_| !before.ends_with(['/', '.', '-']));
+            if let Some(field) = field {
+                self.add_unreadable(
+                    rules,
+                    &DatePlace {
+                        parents: &[],
+                        field,
+                        is_paired: true,
+                    },
+                    number.as_str(),
+                );
+            }
         }
     }
 
@@ -137,6 +164,28 @@ impl WrittenDates {
             .or_else(|| self.fields_by_day.get(unpaired_day?));
         field.map(String::as_str)
     }
+}
+
+/// Returns the `day` of `day__startswith` and `day_lt`.
+fn without_operator(name: &str) -> &str {
+    let is_operator = |(_, word): &(&str, &str)| ["after", "before", "eq", "gt", "gte", "lt", "lte"].contains(word);
+    name.split_once("__")
+        .or(name.rsplit_once('_').filter(is_operator))
+        .map_or(name, |(field, _)| field)
+}
+
+/// Returns the date of an `object` with the members `year`, `month` and `day`.
+pub(crate) fn date_in_parts(object: &Value) -> Option<String> {
+    let number = |name: &str| match object.member(name)? {
+        Value::Scalar(number) => number.as_str().parse::<u16>().ok(),
+        _ => None,
+    };
+    Some(format!(
+        "{}-{:02}-{:02}",
+        number("year")?,
+        number("month")?,
+        number("day")?
+    ))
 }
 
 /// Returns whether `new_dates` has the field in a `name` such as `day`, `day__gte` or `day(1i)`.

@@ -17,7 +17,8 @@ use crate::named_people::{
 use crate::update_expressions::updated_attributes;
 use crate::write_conditions::{has_conditions, may_be_abbreviation, reach_of_mutation, widens_selection};
 use crate::write_scripts::{defines_variables, is_write_command, is_write_script, names_in};
-use crate::written_dates::{DatePlace, WrittenDates, only_finds_records};
+use crate::written_dates::{DatePlace, WrittenDates, date_in_parts, only_finds_records};
+use crate::written_lists::find_incomplete_list;
 use crate::written_notes::{NoteChecker, RecordOwners, WrittenNotes};
 use crate::written_paths::{
     NAME_BYTES_MAX, field_in_path, is_search, last_name_in, names_in_path, path_in_patch, without_form_prefix,
@@ -57,6 +58,8 @@ pub(crate) struct UnsafeFields {
     pub(crate) has_disguised_stand_in: bool,
     /// Whether the request replaces a whole record, of which the program has seen only a part.
     pub(crate) replaces_shown_record: bool,
+    /// A list that the request changes, although it was not shown whole.
+    pub(crate) incomplete_list: Option<String>,
     /// A field with hidden values that a patch copies to another one.
     pub(crate) copied_field: Option<String>,
     pub(crate) notes: WrittenNotes,
@@ -160,6 +163,11 @@ impl<'a> FieldChecker<'a> {
                 .member("resourceType")
                 .is_none_or(|name| name.as_text() == Some("Parameters"));
         self.found.replaces_shown_record |= replaces_shown_resource(&document);
+        if self.found.is_certain_write
+            && let Some(name) = find_incomplete_list(&document, self.tokenizer)
+        {
+            self.found.incomplete_list = Some(name.to_owned());
+        }
         self.check_member(field, &document, false);
         if let Some(field) = self
             .kept_field_among_values(&document)
@@ -238,6 +246,9 @@ impl<'a> FieldChecker<'a> {
                             .dates
                             .add_unreadable(self.tokenizer.rules(), &place, text.as_str());
                     }
+                    if may_have_statement(field) && !self.is_in_read && !self.may_be_search {
+                        self.found.dates.add_conditions(self.tokenizer.rules(), text.as_str());
+                    }
                     self.check_encoded_text(field, text.as_str());
                 }
             }
@@ -288,8 +299,12 @@ impl<'a> FieldChecker<'a> {
                 self.note_conditions(field, members);
                 let (is_patch, patched_path) = (members.iter().any(|(name, _)| name == "path"), path_in_patch(members));
                 self.check_copy(members);
+                if let Some(date) = date_in_parts(value) {
+                    self.note_dates(field, &date, false);
+                }
                 self.found.has_disguised_stand_in |= has_divided_number(members, self.tokenizer);
                 for (name, value) in members {
+                    self.note_dates(field, name, false);
                     let outer_depth = self.enter(name);
                     let name = Some(last_name_in(name))
                         .filter(|name| name.len() <= NAME_BYTES_MAX)

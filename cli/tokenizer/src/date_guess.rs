@@ -24,6 +24,10 @@ pub(crate) fn guess_date(kind: &str, name: &str, values: &[String]) -> Option<Gu
     })) {
         return None;
     }
+    // Whoever knows the version could tell from its stand-in how far a person's dates are moved.
+    if field_words(name).last().is_some_and(|word| word == "version") {
+        return None;
+    }
     let names_time = kind == "birthday" || names_time(name);
     // HL7 version 2 writes 202603011230.
     let begins_with_date = |value: &str| {

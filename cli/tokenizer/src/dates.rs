@@ -222,7 +222,21 @@ pub(crate) fn find_iso_dates(text: &str) -> impl Iterator<Item = Range<usize>> {
     find_all_iso_dates(text).filter_map(|(range, is_joined)| (!is_joined).then_some(range))
 }
 
-/// Returns those too, each with whether it is joined to a word, as in `IMG-2026-03-01.jpg`.
+/// Returns the dates such as `07/13/20` that a time of day follows, as programs write them into a text.
+pub(crate) fn find_time_stamps(text: &str) -> impl Iterator<Item = Range<usize>> {
+    static STAMP: LazyLock<Regex> = LazyLock::new(|| {
+        crate::compile(
+            r"(?-u)\b([0-3]?\d[/.-][0-3]?\d[/.-](?:19|20)\d\d|[0-3]\d[/.][0-3]\d[/.]\d\d),? [0-2]?\d:[0-5]\d",
+        )
+    });
+    let stamps = text.contains(':').then(|| STAMP.captures_iter(text));
+    stamps
+        .into_iter()
+        .flatten()
+        .filter_map(|parts| Some(parts.get(1)?.range()))
+}
+
+/// Returns all dates such as `2026-03-01`, each with whether it is joined to a word, as in `IMG-2026-03-01.jpg`.
 pub(crate) fn find_all_iso_dates(text: &str) -> impl Iterator<Item = (Range<usize>, bool)> {
     static DATE: LazyLock<Regex> = LazyLock::new(|| {
         // After a space, only a time with seconds and an offset is certainly no range.

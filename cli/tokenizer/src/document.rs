@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::dates::Shift;
 use crate::doubtful_members::UndecidedMember;
-use crate::envelopes::{Failure, has_things, is_field_of_outcome, is_group_of_people, is_word_for_drugs, is_wrapper};
+use crate::envelopes::{Failure, is_field_of_outcome, is_group_of_people, is_word_for_drugs, is_wrapper};
 use crate::fhir::Mask;
 use crate::field_words::field_words;
 use crate::free_text::KEPT_DIGITS_MAX;
@@ -395,18 +395,36 @@ impl Part {
             }
     }
 
-    /// Adds the first person of each outermost record, and returns whether all those records are in arrays.
+    /// Adds the first person of each outermost record, and returns whether all those records are in arrays, or in
+    /// maps by ids.
     pub(crate) fn collect_listed_people(&self, is_in_array: bool, listed: &mut Vec<usize>) -> bool {
         match self {
             Self::Array { items, .. } => items.iter().all(|item| item.collect_listed_people(true, listed)),
             Self::Object(members) => members
                 .iter()
-                .all(|(_, part)| part.collect_listed_people(is_in_array, listed)),
+                .all(|(name, part)| part.collect_listed_people(is_in_array || name.is_id(), listed)),
             Self::Record(people, _) => {
                 listed.extend(people.first());
                 is_in_array
             }
             _ => true,
+        }
+    }
+
+    /// Adds the positions of the fields in those items of lists that have somebody's record. They are left out with it.
+    pub(crate) fn collect_fields_beside_records(&self, is_beside_record: bool, positions: &mut HashSet<usize>) {
+        match self {
+            Self::Field(position) if is_beside_record => drop(positions.insert(*position)),
+            Self::Array { items, .. } => {
+                for item in items {
+                    let has_record = || matches!(item, Self::Object(members) if members.iter().any(|(_, part)| matches!(part, Self::Record(..))));
+                    item.collect_fields_beside_records(is_beside_record || has_record(), positions);
+                }
+            }
+            Self::Object(members) => members
+                .iter()
+                .for_each(|(_, part)| part.collect_fields_beside_records(is_beside_record, positions)),
+            _ => {}
         }
     }
 
@@ -434,16 +452,11 @@ impl Part {
         }
     }
 
-    /// Returns whether this is an object with a list such as `patients`, or `visits` if it `accepts_things`, even inside a
-    /// wrapper such as `data`.
-    pub(crate) fn has_group_of_people(&self, accepts_things: bool) -> bool {
-        let is_group = |(name, part): &(MemberName, Self)| match name {
-            MemberName::Plain(name) | MemberName::Known(name) => {
-                is_group_of_people(name)
-                    || accepts_things && matches!(part, Self::Array { .. }) && (has_things(name) || is_wrapper(name))
-                    || is_wrapper(name) && part.has_group_of_people(accepts_things)
-            }
-            _ => false,
+    /// Returns whether this is an object with a list such as `patients`, even inside a wrapper such as `data`.
+    pub(crate) fn has_group_of_people(&self) -> bool {
+        let is_group = |(name, part): &(MemberName, Self)| {
+            name.printable()
+                .is_some_and(|name| is_group_of_people(name) || is_wrapper(name) && part.has_group_of_people())
         };
         matches!(self, Self::Object(members) if members.iter().any(is_group))
     }
@@ -470,6 +483,14 @@ pub(crate) enum MemberName {
 }
 
 impl MemberName {
+    /// Returns whether the name is the key of an entry in a map by ids, which can be left out on its own.
+    fn is_id(&self) -> bool {
+        match self {
+            Self::Personal(name) => name.contains(|sign: char| sign.is_numeric() || sign == '@'),
+            name => matches!(name, Self::Field(_)),
+        }
+    }
+
     /// Returns the name, unless it may be a value.
     pub(crate) fn printable(&self) -> Option<&str> {
         match self {

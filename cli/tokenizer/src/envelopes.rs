@@ -181,7 +181,7 @@ pub(crate) fn has_things(name: &str) -> bool {
     words.truncate(
         words
             .iter()
-            .position(|word| ["by", "with", "without"].contains(&&**word))
+            .position(|word| ["by", "via", "with", "without"].contains(&&**word))
             .unwrap_or(words.len()),
     );
     words.retain(|word| !["all", "connection", "collection", "list", "many", "one"].contains(&&**word));

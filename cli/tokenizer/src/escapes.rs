@@ -150,6 +150,8 @@ fn take_backslash_escape(text: &str) -> Option<(char, &str)> {
     let (letter, rest) = (signs.next()?, signs.as_str());
     match letter {
         'n' | 'f' => Some(('\n', rest)),
+        // RTF writes the letters of Latin-1 like this.
+        '\'' if let Some((code @ 0xc0.., rest)) = take_hex(rest, 2) => Some((char::from_u32(code)?, rest)),
         'r' => Some(('\r', rest)),
         't' | 'b' => Some(('\t', rest)),
         '"' | '\'' | '/' | '.' | '-' | '_' | '@' | '(' | ')' => Some((letter, rest)),

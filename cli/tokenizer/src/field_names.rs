@@ -40,7 +40,7 @@ const KINDS_BY_NAME: [(&str, &str); 8] = [
     (
         "keep",
         "object typename type status gender sex code diagnosis icd icd10 amount currency count total totalsize totalcount done \
-         hasmore hasnext hasnextpage haspreviouspage page perpage pagesize pagenumber totalpages totalelements limit offset country state unit quantity weight gewicht height active livemode \
+         hasmore hasnext hasnextpage haspreviouspage page perpage pagesize pagenumber totalpages totalitems totalelements limit offset country state unit quantity weight gewicht height active livemode \
          paid category priority",
     ),
     (

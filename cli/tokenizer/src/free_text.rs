@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use unicode_normalization::UnicodeNormalization as _;
 
-use crate::dates::{Shift, begins_with_last_day, find_all_iso_dates, find_iso_dates};
+use crate::dates::{Shift, begins_with_last_day, find_all_iso_dates, find_iso_dates, find_time_stamps};
 use crate::document::Field;
 use crate::escapes::unescape;
 use crate::field_names::personal_kind;
@@ -48,7 +48,8 @@ impl StandInWriter<'_> {
         let needs_full_name = self.tokenizer.needs_full_names
             || known_values.has_forgotten()
                 && field.kind == Kind::Text
-                && self.tokenizer.keys.version() == KeyVersion::Two;
+                && self.tokenizer.keys.version() == KeyVersion::Two
+                && self.tokenizer.rules.have_several_names();
         // A FHIR patient may have only a nickname.
         let needs_surname =
             field.is_fhir && field.kind == Kind::Text && self.tokenizer.keys.version() == KeyVersion::Two;
@@ -74,6 +75,15 @@ impl StandInWriter<'_> {
         };
         match kind {
             _ if has_name || has_finder => {}
+            Kind::Text
+                if may_be_forgotten
+                    && !self.tokenizer.needs_full_names
+                    && !needs_surname
+                    && has_all_patients
+                    && person.is_some_and(|person| known_values.has_name(person.token()) && !is_named(person)) =>
+            {
+                return Err(NoticeKind::Forgotten);
+            }
             Kind::Text if !may_be_forgotten || !known_values.is_enlarged() && !is_large_document => {
                 return Err(NoticeKind::NoName);
             }
@@ -242,11 +252,12 @@ impl StandInWriter<'_> {
         self.tokenizer.known_values.prepare_for_anyone()?;
         let findings = find_through_escapes(text, |text| {
             let mut findings = self.tokenizer.known_values.find_for_anyone(text);
-            findings.extend(
-                self.tokenizer
-                    .known_values
-                    .find_values_near(text, &findings, &self.tokenizer.keys),
-            );
+            findings.extend(self.tokenizer.known_values.find_values_near(
+                text,
+                &findings,
+                &self.tokenizer.earlier_names,
+                &self.tokenizer.keys,
+            ));
             // A real number that is also a stand-in could mean two people, so its token stands for neither.
             for Finding { range, replacement, .. } in &mut findings {
                 let digits =
@@ -314,6 +325,9 @@ impl StandInWriter<'_> {
             }
             findings
         });
+        if self.lookups.is_from_program {
+            self.tokenizer.earlier_names.advance(text.len(), &findings);
+        }
         self.replace_findings(text, findings).map_err(|reason| match reason {
             NoticeKind::PossibleEcho => Error::PossibleEcho,
             _ => Error::TextTooLong,
@@ -446,7 +460,12 @@ impl StandInWriter<'_> {
             };
             Some(Finding::new(range, replacement))
         });
-        let dates: Vec<Finding> = dates.collect();
+        let mut dates: Vec<Finding> = dates.collect();
+        // The order of its day and its month is unknown, so such a date cannot be moved.
+        let stamps = find_time_stamps(text)
+            .filter(|_| version == KeyVersion::Two)
+            .take(REPLACEMENTS_MAX + 1);
+        dates.extend(stamps.map(|range| Finding::new(range, Replacement::StandIn(REMOVED.into()))));
         findings.extend(dates);
     }
 

@@ -1,7 +1,7 @@
 //! Recognizes the members of a person's record that lead to other people's visits.
 
-use crate::envelopes::{NAME_BYTES_MAX, has_things, is_named_thing};
-use crate::field_names::is_shared_by_people;
+use crate::envelopes::{NAME_BYTES_MAX, has_things, is_named_thing, is_wrapper};
+use crate::field_names::{is_shared_by_people, is_word_for_any_record};
 use crate::field_words::field_words;
 
 /// Returns whether an object of this `name` is a ward, a household or the like, which several people have in common.
@@ -19,6 +19,16 @@ pub(crate) fn is_group(name: &str) -> bool {
         && field_words(name).last().is_some_and(|word| {
             is_listed(word) || is_shared_by_people(word.strip_suffix('s').unwrap_or(word)) && !is_named_thing(word)
         })
+}
+
+/// Returns whether an object of this `name`, which has an id of its own inside a record, may be another person. No list has
+/// all words for those, so only the usual parts of a record are exempt.
+pub(crate) fn may_be_other_person(name: &str) -> bool {
+    const PARTS: &str = "account case cases chart course courses cycle cycles group history plan plans pregnancies pregnancy profile record summary";
+    let is_part = |word: &String| PARTS.split(' ').any(|other| other == word);
+    !(name.is_empty() || is_wrapper(name) || has_things(name) || is_named_thing(name) || is_word_for_any_record(name))
+        && (name.len() > NAME_BYTES_MAX
+            || !name.contains(char::is_numeric) && !field_words(name).last().is_some_and(is_part))
 }
 
 /// Returns whether a member is like `similar_cases`.

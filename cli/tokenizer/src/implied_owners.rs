@@ -8,7 +8,7 @@ use crate::field_names::{
 use crate::json::{Value, is_identifier};
 use crate::keys::KeyVersion;
 use crate::owners::Owners;
-use crate::person_fields::{PersonFields, is_named_id, is_own_key, single_id};
+use crate::person_fields::{PersonFields, is_key_of_mongodb, is_named_id, is_own_key, single_id};
 use crate::person_ids::{id_in_link, is_person_id};
 use crate::place::Place;
 use crate::planner::Planner;
@@ -454,7 +454,7 @@ impl Planner<'_> {
         let prefers_plain_id = || {
             self.rules
                 .for_column("id")
-                .is_some_and(|rule| rule.names_person() && rule.field != "_id")
+                .is_some_and(|rule| rule.names_person() && !is_key_of_mongodb(&rule.field))
         };
         let skips_underscore = has_plain_id && members.iter().any(|(name, _)| name == "_id") && prefers_plain_id();
         members

@@ -62,6 +62,7 @@ mod reveal;
 mod rows;
 mod rules;
 mod scalars;
+mod shown_lists;
 mod spread_names;
 mod stand_ins;
 mod text;
@@ -95,6 +96,7 @@ pub use record_forms::{FieldList, RecordForms, SampledForms};
 pub use restore::IssuedStandIns;
 pub use reveal::{RevealedFile, TokenizedFile};
 pub use rules::{Rule, Rules, WrittenDate};
+pub use shown_lists::ListLoss;
 pub use tokenizer::{FormCounts, Lookups, Outcome, StandIn, StandInKind, Tokenizer};
 
 /// The query parameter that repeats the token of a link.

@@ -1,7 +1,7 @@
 //! Finds the values in a prompt that count only near their person's name or id: birthdays, and identifiers with other
 //! punctuation. Elsewhere, such a date may be another person's stand-in.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::ops::Range;
 
 use crate::REPLACEMENTS_MAX;
@@ -49,14 +49,43 @@ impl BirthdayIndex {
     }
 }
 
+/// The people whom the end of the latest texts has named. A prompt can have a name in one turn, and the birthday in the next.
+#[derive(Default)]
+pub(crate) struct EarlierNames {
+    /// Each person, with the number of bytes since their name.
+    distances: BTreeMap<PersonToken, usize>,
+}
+
+impl EarlierNames {
+    /// Continues after a text of this `length`, which has these `findings`.
+    pub(crate) fn advance(&mut self, length: usize, findings: &[Finding]) {
+        self.distances.values_mut().for_each(|distance| *distance += length);
+        let named = findings.iter().filter_map(|finding| match &finding.replacement {
+            Replacement::Field(_, Some(person)) => Some((person.token(), length.saturating_sub(finding.range.end))),
+            _ => None,
+        });
+        self.distances
+            .extend(named.filter(|(_, distance)| *distance <= 2 * BLOCK_BYTES));
+        // Some texts are searched twice.
+        self.distances.retain(|_, distance| *distance <= 2 * BLOCK_BYTES);
+    }
+}
+
 impl KnownValues {
-    /// Finds such values, near the `findings` for names and ids.
-    pub(crate) fn find_values_near(&self, text: &str, findings: &[Finding], keys: &Keys) -> Vec<Finding> {
+    /// Finds such values, near the `findings` for names and ids, and at the beginning near the `earlier` ones.
+    pub(crate) fn find_values_near(
+        &self,
+        text: &str,
+        findings: &[Finding],
+        earlier: &EarlierNames,
+        keys: &Keys,
+    ) -> Vec<Finding> {
         let named_people = findings.iter().filter_map(|finding| match &finding.replacement {
             Replacement::Field(_, Some(person)) => Some((finding.range.start / BLOCK_BYTES, person.token())),
             _ => None,
         });
         let mut places: BTreeSet<(usize, PersonToken)> = named_people.collect();
+        places.extend(earlier.distances.keys().map(|person| (0, *person)));
         places.extend(self.people_beside_their_birthdays(text, keys));
         let mut values = Vec::new();
         for (block, person) in places {

@@ -1,5 +1,6 @@
 //! The part of the first pass that decides whose record an object or a row is, and what must happen if nobody's.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use crate::dates::Shift;
@@ -7,6 +8,7 @@ use crate::document::{Field, Part};
 use crate::envelopes::{
     is_id_of_response, is_type_of_other_range, is_type_of_patients, is_wrapper, stated_type, type_among,
 };
+use crate::fhir::FhirPlace;
 use crate::field_names::{
     has_only_staff, is_foreign_key, is_full_name, is_other_role, is_plain_name, is_subject_of_record,
     is_word_for_patient, is_word_for_person, is_word_for_relative, kind_of_people, precedes_person,
@@ -16,7 +18,7 @@ use crate::json::{Value, is_identifier};
 use crate::keys::KeyVersion;
 use crate::name_owners::{has_other_owner, is_role_at_work};
 use crate::notices::NoticeKind;
-use crate::person_fields::{PersonFields, is_named_id};
+use crate::person_fields::{PersonFields, is_named_id, single_id};
 use crate::person_ids::{has_thousands, id_in_link, ids_in_cell, is_person_id};
 use crate::place::Place;
 use crate::planner::{Planner, type_name};
@@ -464,6 +466,35 @@ impl<'a> Planner<'a> {
         (is_inside_record && self.keys.stores_people() && is_person_id(id)).then(|| self.add_person(id))
     }
 
+    /// Handles an inner person whose `id` has only the rule for a column such as `mother_id`, which matches `mother.id` too.
+    /// In a new rule set, it gets the rule for people among the `rules` of the `members`. The sets of earlier releases keep
+    /// their tokens, so this returns the stored person whose key they need instead.
+    pub(crate) fn find_id_of_relative(
+        &mut self,
+        members: &[(String, Value)],
+        rules: &mut [(Option<&'a Arc<Rule>>, FhirPlace)],
+        place: Place<'_>,
+    ) -> Option<usize> {
+        (place.person.is_some() && !place.is_fhir).then_some(())?;
+        let position = members.iter().position(|(name, _)| is_named_id(name))?;
+        let is_for_column =
+            |rule: &Arc<Rule>| !rule.names_person() && !rule.field.contains('.') && !is_named_id(&rule.field);
+        rules.get(position)?.0.filter(|rule| is_for_column(rule))?;
+        let mut own_rules = rules.iter().filter_map(|(rule, _)| *rule);
+        let describes_person =
+            own_rules.any(|rule| rule.kind == Kind::Date(Shift::Birthday) || rule.name_part.is_some());
+        let person_rule = self
+            .rules
+            .for_column("id")
+            .filter(|rule| rule.names_person() && describes_person && !is_role_at_work(place.name))?;
+        if self.keys.version() == KeyVersion::Two {
+            rules.get_mut(position)?.0 = Some(person_rule);
+            return None;
+        }
+        let id = single_id(&members.get(position)?.1).filter(|id| self.keys.stores_people() && is_person_id(id))?;
+        Some(self.add_person(id))
+    }
+
     /// Returns the stored person of the member that has a name such as `patient`.
     pub(crate) fn find_neighbour(&mut self, members: &[(String, Value)]) -> Option<usize> {
         // A contact is the subject only if the rules say so.
@@ -518,6 +549,15 @@ impl<'a> Planner<'a> {
         self.guard_unowned_fields(part, start, place.neighbour, is_other_type)
     }
 
+    /// Returns whether the fields from `first_field` on have a birthday or a part of a name outside any record.
+    pub(crate) fn has_identity_from(&self, first_field: usize) -> bool {
+        let identifies = |field: &Field| field.kind == Kind::Date(Shift::Birthday) || field.rule.name_part.is_some();
+        self.fields
+            .iter()
+            .skip(first_field)
+            .any(|field| field.person.is_none() && identifies(field))
+    }
+
     /// With stored people, keeps `part` from describing an erased person outside their record. It then needs the keys of
     /// all people inside it, or else of its `neighbour`, and is left out if there are none.
     /// The part began at these positions.
@@ -556,17 +596,22 @@ impl<'a> Planner<'a> {
             let is_list = part.collect_listed_people(false, &mut listed)
                 && listed
                     .iter()
-                    .any(|person| token_of(person) != listed.first().and_then(token_of))
-                && own_fields().all(|field| match field.kind {
-                    Kind::Alias | Kind::Number => part.has_group_of_people(true),
-                    kind => matches!(kind, Kind::Name | Kind::Id | Kind::IntegerId),
-                });
+                    .any(|person| token_of(person) != listed.first().and_then(token_of));
             // Beside an address and results, a kept value may be a household's or a person's, and not a clinic's.
-            let may_describe_people = !part.has_group_of_people(false)
-                && own_fields().any(|field| matches!(field.kind, Kind::Alias | Kind::Number));
-            for field in self.fields.iter_mut().skip(first_field) {
-                let is_unowned =
-                    field.person.is_none() && !field.is_guarded && !field.is_fhir && !field.describes_page();
+            let may_describe_people = own_fields().any(|field| match field.kind {
+                Kind::Alias | Kind::Number => !part.has_group_of_people(),
+                kind => kind == Kind::Date(Shift::Birthday),
+            });
+            let mut beside_records = HashSet::new();
+            if is_list && may_describe_people {
+                part.collect_fields_beside_records(false, &mut beside_records);
+            }
+            for (position, field) in self.fields.iter_mut().enumerate().skip(first_field) {
+                let is_unowned = !beside_records.contains(&position)
+                    && field.person.is_none()
+                    && !field.is_guarded
+                    && !field.is_fhir
+                    && !field.describes_page();
                 field.needs_everyone |= is_list && (identifies(&&*field) || may_describe_people && is_unowned);
                 field.is_guarded = true;
             }

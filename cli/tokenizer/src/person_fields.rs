@@ -259,7 +259,11 @@ impl<'v, 'r> PersonFields<'v, 'r> {
             fields.listed_ids.extend(ids_in_cell(id));
             // A copy that is tokenized again would give an erased person a new id.
             let is_token = version == KeyVersion::Two && id.starts_with("TKN-") && id.parse::<PersonToken>().is_ok();
-            if is_token || is_indirect_link(id) || version == KeyVersion::Two && is_link_within_other_person(id) {
+            if is_token
+                || is_object_as_text(id)
+                || is_indirect_link(id)
+                || version == KeyVersion::Two && is_link_within_other_person(id)
+            {
                 fields.unreadable = Some(rule);
             }
             let is_missing = version == KeyVersion::Two && is_placeholder_id(id);
@@ -330,7 +334,7 @@ impl<'v, 'r> PersonFields<'v, 'r> {
             return self;
         };
         let rule = rules.for_column("id").filter(|rule| rule.names_person());
-        let prefers_underscore = rule.map(|rule| rule.field == "_id");
+        let prefers_underscore = rule.map(|rule| is_key_of_mongodb(&rule.field));
         self.own_ids
             .sort_by_key(|(id, _)| prefers_underscore == Some(*id != underscored_id));
         // MongoDB returns its own key even if a projection leaves out the person's.
@@ -486,15 +490,39 @@ fn wrapped_ids(value: &Value) -> Vec<&str> {
             let wrapped = members
                 .iter()
                 .find(|(name, _)| name == "value" || is_type_wrapper(name) || is_type(name));
-            wrapped.map(|(_, value)| wrapped_ids(value)).unwrap_or_default()
+            // Baserow has a label in `value`.
+            let is_label = |(_, value): &&(String, Value)| {
+                value
+                    .as_text()
+                    .is_some_and(|text| text.contains(' ') || !text.contains(char::is_numeric))
+            };
+            let own_id = wrapped
+                .filter(is_label)
+                .and_then(|_| members.iter().find(|(name, _)| is_named_id(name)));
+            own_id
+                .or(wrapped)
+                .map(|(_, value)| wrapped_ids(value))
+                .unwrap_or_default()
         }
         Value::Null | Value::Unreadable => Vec::new(),
     }
 }
 
+/// Returns whether a cell has an object such as `{"reference": "Patient/7"}`, or an id with its label, in place of an id.
+fn is_object_as_text(cell: &str) -> bool {
+    cell.starts_with(['{', '['])
+        && cell.contains(['"', '\''])
+        && (cell.contains(':') && cell.contains('{') || ids_in_cell(cell).is_empty())
+}
+
 /// Returns whether `id` has the form of the keys that MongoDB generates.
 fn is_object_id(id: &str) -> bool {
     id.len() == 24 && id.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+/// Returns whether `name` is MongoDB's `_id`, or the `$id` with which a DBRef refers to that.
+pub(crate) fn is_key_of_mongodb(name: &str) -> bool {
+    name == "_id" || name == "$id"
 }
 
 /// Returns whether `name` is `id`, with any punctuation.

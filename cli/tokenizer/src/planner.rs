@@ -12,12 +12,12 @@ use crate::envelopes::{
     is_named_after_drug, is_named_thing, is_no_error, is_page_link, is_type_wrapper, is_word_for_drugs, is_wrapper,
     reports_failure, signals_error,
 };
-use crate::fhir::{Definition, FhirPlace, imitates_resource, is_not_applicable, new_patient_in};
+use crate::fhir::{Definition, FhirPlace, imitates_resource, is_conditional_patch, is_not_applicable, new_patient_in};
 use crate::field_names::{
     embedded_subject, has_only_staff, is_word_for_attendees, is_word_for_person, is_word_for_relative,
     looks_like_field_name,
 };
-use crate::groups::{has_similar_cases, is_group};
+use crate::groups::{has_similar_cases, is_group, may_be_other_person};
 use crate::implied_owners::{Evidence, ImpliedOwner, people_in_framework};
 use crate::json::{Value, is_identifier};
 use crate::keyed_records::maps_with_keys_of_people;
@@ -280,6 +280,9 @@ impl<'a> Planner<'a> {
         if let Some(part) = self.plan_field_errors(&object, place) {
             return part;
         }
+        if place.is_fhir && place.name == "entry" && self.keys.stores_people() && is_conditional_patch(&object) {
+            return self.leave_out(NoticeKind::Unidentified, "request");
+        }
         let definition = Definition::of(&object, place.fhir.element);
         let is_resource = definition.map_or_else(|| object.member("resourceType").is_some(), |type_| type_.is_resource);
         let is_imitation = is_resource
@@ -365,7 +368,7 @@ impl<'a> Planner<'a> {
             return Part::Removed;
         };
         let mut parts = self.take_primitive_extensions(&mut members, definition);
-        let rules: Vec<_> = members
+        let mut rules: Vec<_> = members
             .iter()
             .map(|(name, value)| {
                 let (rule, fhir) = self.member_place(name, definition, place);
@@ -378,6 +381,7 @@ impl<'a> Planner<'a> {
                 )
             })
             .collect();
+        let id_of_relative = self.find_id_of_relative(&members, &mut rules, place);
         let is_wrapped_person = place.is_among_people && is_wrapper(place.name);
         let (is_failure, is_page_link) = (!place.is_fhir && reports_failure(&members), is_page_link(&members));
         let has_separate_answers = self.has_separate_answers(place);
@@ -392,7 +396,12 @@ impl<'a> Planner<'a> {
             PersonFields::collect(with_rules, self.keys.version()).with_preferred_key(self.rules, self.keys.version());
         let earlier_counts = self.counts();
         let mut listed_people = self.add_listed_people(&person_fields);
-        listed_people.extend(self.add_possible_relative(&person_fields, place));
+        listed_people.extend(
+            self.add_possible_relative(&person_fields, place)
+                .into_iter()
+                .chain(id_of_relative),
+        );
+        let may_be_somebody = person_fields.has_id && may_be_other_person(place.name);
         let is_page = || {
             let mut kept_members = members
                 .iter()
@@ -529,9 +538,10 @@ impl<'a> Planner<'a> {
                 && (value.is_array() || value.is_object())
                 && self.keys.version() == KeyVersion::Two
                 && rule.is_none()
-                && (has_things(&name)
+                && ((has_things(&name) || name == "expand")
                     && (has_only_staff(place.name)
-                        || owners.people.is_empty() && (is_word_for_relative(place.name) || is_group(place.name)))
+                        || owners.people.is_empty()
+                            && (may_be_somebody || is_word_for_relative(place.name) || is_group(place.name)))
                     || has_similar_cases(&name));
             let is_time_of_response = may_have_own_time
                 && rule.is_some_and(|rule| rule.kind == Kind::Date(Shift::Earlier))
@@ -642,14 +652,21 @@ impl<'a> Planner<'a> {
                 part = Part::record([self.add_person(&name)], part);
             }
             // An entry of a map by ids is like an item of a list, and must not depend on the people of the others.
-            if !has_field_names
-                && member_place.person.is_none()
-                && self.appearances.len() > start.1
-                && !is_identifier(&name)
-                && name.contains(char::is_numeric)
-                && (has_like_entries || !name.contains(' '))
-            {
-                part = self.guard_unowned_fields(part, start, None, false);
+            if !has_field_names && member_place.person.is_none() {
+                let has_id_as_key = !is_identifier(&name)
+                    && name.contains(char::is_numeric)
+                    && (has_like_entries || !name.contains(' '));
+                let is_entry = match self.appearances.len() > start.1 {
+                    true => has_id_as_key,
+                    false => {
+                        (has_id_as_key || is_group_of_people(place.name))
+                            && neighbour.is_none()
+                            && self.has_identity_from(start.0)
+                    }
+                };
+                if is_entry {
+                    part = self.guard_unowned_fields(part, start, None, false);
+                }
             }
             self.path.pop();
             if let Some(owner) = earlier_owner {

@@ -146,7 +146,11 @@ impl Walker<'_, '_> {
                 let mut children = names_and_values(raw)?;
                 while let Some((name, value)) = children.next().zip(children.next()) {
                     self.walk(name, context, depth + 1)?;
-                    self.walk_named(name.get().trim_matches('"'), value, context, depth + 1)?;
+                    let field = name.get().trim_matches('"');
+                    match value.get().starts_with(char::is_numeric) && personal_kind([field, ""]).is_some() {
+                        true => self.walk_member(name.get(), value, depth + 1)?,
+                        false => self.walk_named(field, value, context, depth + 1)?,
+                    }
                 }
             }
             Node::Object(variables) if context == Context::Variables => {

@@ -82,6 +82,18 @@ fn could_be_footer(text: &str) -> bool {
     !text.contains([',', ';', '\t', '|']) && (text.contains(' ') || !text.contains(char::is_numeric))
 }
 
+/// Returns whether a cell is like `UInt64` or `Nullable(String)`, as in the second row of some of ClickHouse's formats.
+fn is_name_of_column_type(cell: &str) -> bool {
+    const TYPES: &str =
+        "Array Bool Date DateTime Decimal Enum FixedString Float Int LowCardinality Map Nullable String UInt UUID";
+    let name = cell
+        .split('(')
+        .next()
+        .unwrap_or_default()
+        .trim_end_matches(char::is_numeric);
+    name.len() >= "Int".len() && name.starts_with(char::is_uppercase) && TYPES.split(' ').any(|other| other == name)
+}
+
 impl RecordReader {
     /// Creates a reader for `format`. Without one, the input's first character decides between JSON and CSV.
     pub fn new(format: Option<Format>) -> Self {
@@ -328,6 +340,10 @@ impl RecordReader {
         let texts = || row.cells.iter().map(|cell| &cell.text);
         if texts().all(|text| text.trim().is_empty()) {
             self.follows_empty_row = true;
+            return Ok(None);
+        }
+        if !self.had_numbered_id && row.cells.len() > 1 && texts().all(|text| is_name_of_column_type(text)) {
+            self.has_dropped_text = true;
             return Ok(None);
         }
         let ends_with_backslash = row

@@ -17,7 +17,11 @@ use crate::rules::Kind;
 const LABEL_BYTES_MAX: usize = 12;
 
 /// The letters that Unicode does not decompose, as people type them without accents.
-const STROKED_LETTERS: [(char, &str); 8] = [
+const STROKED_LETTERS: [(char, &str); 11] = [
+    ('ß', "ss"),
+    // Persian keyboards have other forms of these two.
+    ('\u{6cc}', "\u{64a}"),
+    ('\u{6a9}', "\u{643}"),
     ('ł', "l"),
     ('ø', "o"),
     ('đ', "d"),
@@ -148,7 +152,7 @@ fn fold_each(text: &str, mut emit: impl FnMut(char, usize)) {
             _ => decompose_canonical(sign, |part| {
                 // Upper case comes first, because it turns ß into SS.
                 let letters = part.to_uppercase().flat_map(char::to_lowercase);
-                let letters = letters.filter(|letter| !matches!(letter, '\u{300}'..='\u{36f}' | '\u{64b}'..='\u{65f}'));
+                let letters = letters.filter(|letter| !matches!(letter, '\u{300}'..='\u{36f}' | '\u{591}'..='\u{5bd}' | '\u{5c1}' | '\u{5c2}' | '\u{64b}'..='\u{65f}'));
                 letters.for_each(
                     |letter| match STROKED_LETTERS.iter().find(|(stroked, _)| *stroked == letter) {
                         Some((_, plain)) => plain.chars().for_each(|letter| emit(letter, offset)),

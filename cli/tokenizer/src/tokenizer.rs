@@ -20,6 +20,7 @@ use crate::known_values::KnownValues;
 use crate::links::{ContinuedRequest, Link};
 use crate::moved_dates::{MovedDates, ShownDates};
 use crate::name_owners::NamePart;
+use crate::nearby_values::EarlierNames;
 use crate::notices::{Notice, NoticeKind, Notices};
 use crate::numbers::digits_of;
 use crate::ordinary_words::without_words_for_places;
@@ -31,6 +32,7 @@ use crate::recent::Recent;
 use crate::related_people::has_relatives;
 use crate::rows::TablePlan;
 use crate::rules::{Kind, PersonForm, Rules};
+use crate::shown_lists::{ListLoss, ShownLists};
 use crate::stand_ins::{MissingKey, StandInWriter};
 use crate::value_classes::{ValueClass, name_checksum};
 
@@ -152,6 +154,9 @@ pub struct Tokenizer {
     pub(crate) echoes: Echoes,
     pub(crate) moved_dates: MovedDates,
     pub(crate) shown_dates: ShownDates,
+    pub(crate) shown_lists: ShownLists,
+    /// The people whom the latest texts of a prompt have named.
+    pub(crate) earlier_names: EarlierNames,
     pub(crate) shown_numbers: Recent<String, ()>,
     /// The short texts that responses have had in kept fields.
     pub(crate) shown_texts: Recent<String, ()>,
@@ -184,6 +189,8 @@ impl Tokenizer {
             echoes: Echoes::default(),
             moved_dates: MovedDates::new(),
             shown_dates: ShownDates::new(),
+            shown_lists: ShownLists::new(),
+            earlier_names: EarlierNames::default(),
             notices: Notices::new(serves_prompts),
             table: TablePlan::default(),
             form_counts: BTreeMap::new(),
@@ -264,6 +271,11 @@ impl Tokenizer {
     /// Returns whether `text` repeats a passage of a note in which a date was moved.
     pub fn has_moved_date_in(&self, text: &str) -> bool {
         self.moved_dates.appear_in(text)
+    }
+
+    /// Returns the greatest loss of any list that this run has shown in a member of this `name`.
+    pub fn loss_of_list(&self, name: &str) -> Option<ListLoss> {
+        self.shown_lists.loss_of(name)
     }
 
     /// Returns whether `digits` are those of a stand-in that this run has shown.
@@ -516,7 +528,8 @@ impl Tokenizer {
                         .remember_spelling(if is_unique { *patient } else { identifier }, identifier);
                 }
                 match field.is_fhir && field.is_about_other && field.rule.field == "id" && person.is_some() {
-                    true => resource_ids.extend(value),
+                    // The id of a contained drug can be its code.
+                    true => resource_ids.extend(value.filter(|_| !field.is_public)),
                     false => values.extend(value),
                 }
             }

@@ -18,6 +18,7 @@ mod free_text;
 mod kept_values;
 mod kinds;
 mod known_values;
+mod maps_and_members;
 mod nearby_values;
 mod notes;
 mod other_owners;

@@ -108,10 +108,10 @@ bugs! {
     IntervalsChange "intervals-change" at "cli/tokenizer/src/dates.rs" breaks "a person's dates keep their intervals"
         Fails "cli/tokenizer/tests/properties.rs" "properties::the_dates_of_a_person_keep_their_intervals";
     "An unknown data token is turned into some value."
-    ForeignTokenRestored "foreign-token-restored" at "cli/tokenizer/src/restore.rs" breaks "claim D3"
+    ForeignTokenRestored "foreign-token-restored" at "cli/tokenizer/src/restore/mod.rs" breaks "claim D3"
         Fails "cli/tokenizer/tests/properties.rs" "properties::only_stand_ins_that_were_given_out_are_turned_back";
     "Any value is put into a longer argument."
-    ValueInjected "value-injected" at "cli/tokenizer/src/restore.rs" breaks "claim D3"
+    ValueInjected "value-injected" at "cli/tokenizer/src/restore/mod.rs" breaks "claim D3"
         Fails "cli/tokenizer/tests/properties.rs" "properties::no_value_changes_the_statement_around_it";
     "The digits of a measurement pass for an identifier."
     MeasurementsChange "measurements-change" at "cli/tokenizer/src/patterns.rs" breaks "prompts keep their meaning"

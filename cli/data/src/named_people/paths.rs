@@ -206,11 +206,6 @@ pub(crate) fn in_path(path: &str, rules: &Rules, ids: &mut Vec<String>) {
         }
     }
     // In `/patients/7/children/8/visits`, the visits are not those of 7.
-    let is_among = |name: &str, words: &[&str]| words.contains(&name.to_lowercase().trim_end_matches('s'));
-    let is_staff = |name: &str| is_word_for_staff(name) || is_among(name, &["practitioner", "provider"]);
-    let is_somebody_else = |name: &str| {
-        is_word_for_relative(name) || is_staff(name) || is_among(name, &["household", "family", "baby", "donor"])
-    };
     let has_key = |name: &str| name.split_once('(').is_some_and(|(name, _)| is_person(name));
     let after_person = pairs
         .iter()
@@ -235,22 +230,6 @@ pub(crate) fn in_path(path: &str, rules: &Rules, ids: &mut Vec<String>) {
         }
         add(OTHER_PEOPLE, ids);
     }
-    // The same holds for `/patients/7/household-visits` and `/patients/7/similar`, but not for their `family-history`.
-    let selects_others = |segment: &str| {
-        let words = field_words(without_extension(segment));
-        let has_group = words.len() > 1
-            && words.last().is_some_and(|word| word != "history")
-            && words.iter().any(|word| is_somebody_else(word) && !is_staff(word));
-        // Nobody else's documents are linked or shared in that sense.
-        let has_papers = words
-            .last()
-            .is_some_and(|word| ["attachments", "documents", "files", "notes"].contains(&&**word));
-        let is_comparing = |word: &String| {
-            COMPARING_WORDS.split(' ').any(|other| other == word)
-                && !(has_papers && (word == "linked" || word == "shared"))
-        };
-        has_group || words.iter().any(is_comparing)
-    };
     if later_pairs.any(|(_, next)| are_things(next)) || later_segments.any(|(_, next)| selects_others(next)) {
         add(OTHER_PEOPLE, ids);
     }
@@ -266,4 +245,33 @@ pub(crate) fn in_path(path: &str, rules: &Rules, ids: &mut Vec<String>) {
             .unwrap_or(key);
         add(id.rsplit('=').next().unwrap_or(id), ids);
     }
+}
+
+fn is_among(name: &str, words: &[&str]) -> bool {
+    words.contains(&name.to_lowercase().trim_end_matches('s'))
+}
+
+fn is_staff(name: &str) -> bool {
+    is_word_for_staff(name) || is_among(name, &["practitioner", "provider"])
+}
+
+fn is_somebody_else(name: &str) -> bool {
+    is_word_for_relative(name) || is_staff(name) || is_among(name, &["household", "family", "baby", "donor"])
+}
+
+/// Returns whether a tool, a flag or a segment of a path leads from one person to others, as `household-visits` and `similar`
+/// do, but not `family-history`.
+pub(crate) fn selects_others(segment: &str) -> bool {
+    let words = field_words(without_extension(segment));
+    let has_group = words.len() > 1
+        && words.last().is_some_and(|word| word != "history")
+        && words.iter().any(|word| is_somebody_else(word) && !is_staff(word));
+    // Nobody else's documents are linked or shared in that sense.
+    let has_papers = words
+        .last()
+        .is_some_and(|word| ["attachments", "documents", "files", "notes"].contains(&&**word));
+    let is_comparing = |word: &String| {
+        COMPARING_WORDS.split(' ').any(|other| other == word) && !(has_papers && (word == "linked" || word == "shared"))
+    };
+    has_group || words.iter().any(is_comparing)
 }

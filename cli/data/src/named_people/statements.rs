@@ -147,7 +147,8 @@ pub(super) fn in_statement(statement: &str, request: &Value, rules: &Rules, ids:
         .filter_map(|parts| parts.get(1).zip(parts.get(2)))
         .filter(names_person);
     for (name, values) in conditions.take(PEOPLE_MAX + 1) {
-        may_select_others |= !clause.contains(&name.start());
+        may_select_others |=
+            !clause.contains(&name.start()) || is_sql && is_operand(statement, name.start()..values.end());
         let mut positions = placeholders.partition_point(|offset| *offset < values.start())..;
         let items = values.as_str().trim_matches(['(', ')', '[', ']']).split(',');
         for item in items.map(str::trim).take(PEOPLE_MAX + 1) {
@@ -186,6 +187,16 @@ pub(super) fn in_statement(statement: &str, request: &Value, rules: &Rules, ids:
         add_values(value, &mut named);
     }
     add_all(named, may_select_others, ids);
+}
+
+/// Returns whether the `condition` in `sql` is a part of a computation or of another comparison, as in `patient_id = 7 + 2`.
+fn is_operand(sql: &str, condition: std::ops::Range<usize>) -> bool {
+    const OPERATORS: [char; 11] = ['+', '-', '*', '/', '%', '=', '<', '>', '!', '&', '^'];
+    let before = sql[..condition.start]
+        .trim_end_matches(|sign: char| !sign.is_whitespace() && sign != '(' && !OPERATORS.contains(&sign));
+    let before = before.trim_end_matches(|sign: char| sign.is_whitespace() || sign == '(');
+    let after = sql[condition.end..].trim_start_matches(|sign: char| sign.is_whitespace() || sign == ')');
+    before.ends_with(OPERATORS) || after.starts_with(OPERATORS)
 }
 
 /// Returns the fields and the values in a statement that writes, or `None` for any other text.

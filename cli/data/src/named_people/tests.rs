@@ -296,3 +296,22 @@ fn a_plain_id_is_a_person_s_only_for_a_tool_about_people() {
         assert_eq!(ids.len(), count, "{tool} {}", json.to_json());
     }
 }
+
+#[test]
+fn a_condition_inside_a_computation_or_beside_a_flag_selects_others() {
+    for (body, expected) in [
+        (r#"{"sql":"SELECT * FROM v WHERE (v.patient_id = 7) AND a = 1"}"#, "7"),
+        (r#"{"sql":"SELECT * FROM v WHERE (patient_id = 7) = 0"}"#, "7 "),
+        (r#"{"sql":"SELECT * FROM v WHERE 2 + v.patient_id = 7"}"#, "7 "),
+        (r#"{"sql":"SELECT * FROM v WHERE patient_id = 7 + 2"}"#, "7 "),
+        (r#"{"patient_id":7,"include_family":true}"#, "7 "),
+        (r#"{"patient_id":7,"include_family_history":true}"#, "7"),
+    ] {
+        let mut ids = Vec::new();
+        in_json(&Value::parse(body).unwrap(), "/query", &Rules::default(), &mut ids);
+        assert_eq!(ids.join(" "), expected, "{body}");
+    }
+    assert!(
+        selects_others("get_spouse_visits") && selects_others("get_similar_cases") && !selects_others("get_visits")
+    );
+}

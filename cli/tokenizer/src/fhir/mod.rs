@@ -7,7 +7,9 @@ mod references;
 use std::sync::LazyLock;
 
 pub(crate) use definitions::{Definition, Element};
-pub(crate) use planning::{FhirPlace, Mask, imitates_resource, is_not_applicable, new_patient_in};
+pub(crate) use planning::{
+    FhirPlace, Mask, imitates_resource, is_conditional_patch, is_not_applicable, new_patient_in,
+};
 pub(crate) use references::{Reference, identifier_of_patient, rewrite_query};
 
 use crate::rules::Rules;

@@ -138,6 +138,9 @@ impl<'a> Planner<'a> {
         place.fhir.is_about_other = !is_patient && has_person;
         let mut linked_people = match self.keys.stores_people() {
             true if is_patient => self.add_linked_patients(&resource),
+            true if text_of(&resource, "resourceType") == Some("Parameters") => {
+                self.add_patients_in_parameters(&resource)
+            }
             true => self.add_subject_of_document(&resource).into_iter().collect(),
             false => Vec::new(),
         };
@@ -227,6 +230,16 @@ impl<'a> Planner<'a> {
                 field.kind = Kind::Text;
             }
         }
+    }
+
+    /// Adds the patient inside the `parameters` of an operation, whom the other parameters describe.
+    fn add_patients_in_parameters(&mut self, parameters: &Value) -> Vec<usize> {
+        let Some(Value::Array(items)) = parameters.member("parameter") else {
+            return Vec::new();
+        };
+        let has_values = items.iter().any(|item| item.member("resource").is_none());
+        let ids = items.iter().filter_map(|item| patient_id(item.member("resource")?));
+        ids.filter(|_| has_values).map(|id| self.add_person(id)).collect()
     }
 
     /// Adds the patient whom a document is about. Its first entry says that.
@@ -461,7 +474,9 @@ impl<'a> Planner<'a> {
             && (is_essential
                 || ["abatement", "deceased", "end", "value"]
                     .iter()
-                    .any(|start| place.name.starts_with(start)));
+                    .any(|start| place.name.starts_with(start))
+                // An appointment must have both or neither.
+                || place.name == "start" && element.target == "instant");
         // So has a period that is removed because it is published.
         let is_telling_date = is_telling_date || place.name == "end" && element.target == "none" && self.rules.is_fhir;
         if element.is_modifier || is_text || is_telling_date || element.is_required && self.rules.writes_fhir() {
@@ -574,6 +589,13 @@ impl FhirPlace {
     }
 }
 
+/// Returns whether the `entry` of a transaction patches whatever a search finds, which may be an erased person's resource.
+pub(crate) fn is_conditional_patch(entry: &Value) -> bool {
+    entry.member("request").is_some_and(|request| {
+        text_of(request, "method") == Some("PATCH") && text_of(request, "url").is_some_and(|url| url.contains('?'))
+    })
+}
+
 /// Returns whether `object` only happens to have a `resourceType`, as an audit event with a `patient_id` does.
 pub(crate) fn imitates_resource(object: &Value) -> bool {
     let Value::Object(members) = object else { return false };
@@ -637,7 +659,7 @@ fn hides_its_patient(resource: &Value, definition: Option<&Definition>) -> bool 
 fn has_unresolved_patient(name: &str, value: &Value) -> bool {
     /// The elements that say what a resource is about.
     const TOPICS: &str = "about appointment basedOn claim context derivedFrom encounter focus implicated partOf reasonReference \
-                          request resource response securityContext target what";
+                          request resource response securityContext target valueReference what";
     match value {
         Value::Array(items) => items.iter().any(|item| has_unresolved_patient(name, item)),
         Value::Object(members) => {
@@ -648,10 +670,10 @@ fn has_unresolved_patient(name: &str, value: &Value) -> bool {
             let is_indirect = reference.map_or(is_described && value.member("code").is_none(), |text| {
                 text.starts_with("urn:") || Reference::parse(text).is_none() && !text.contains('?') && text != "#"
             });
-            let may_be_patient = stated_type
-                .map_or(["for", "actor", "entity", "what", "target"].contains(&name), |type_| {
-                    type_ == "Patient"
-                });
+            let may_be_patient = stated_type.map_or(
+                ["for", "actor", "entity", "source", "what", "target"].contains(&name),
+                |type_| type_ == "Patient",
+            );
             let is_in_record = TOPICS.split(' ').any(|topic| topic == name)
                 && reference
                     .and_then(Reference::parse)

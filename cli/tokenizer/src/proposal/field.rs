@@ -160,7 +160,7 @@ impl SampleField {
             _ if self.is_person && (self.is_rival || key_of_reference(&self.name).is_some()) => "person",
             // Such a rule would show `ssn.code` or `address.text`.
             Some("keep" | "text")
-                if matches!(&*name, "code" | "text" | "description")
+                if matches!(&*name, "code" | "text" | "description" | "unit")
                     && self.parents.last().is_some_and(|parent| {
                         kind_of_parent(parent).is_some() && !has_own_text(&normalize(parent))
                     }) =>
@@ -199,6 +199,8 @@ impl SampleField {
             {
                 "id"
             }
+            // `PA_ID` is not `paid`.
+            Some("keep") if name == "paid" && field_words(&self.name).len() > 1 => "id",
             Some("keep") if self.mostly(|value| value.contains('@')) || self.name.ends_with('#') => "id",
             // A column `paid` can have the day. Beside moved dates, it would reveal the shift.
             Some("keep")

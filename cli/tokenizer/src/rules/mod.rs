@@ -481,6 +481,14 @@ impl Rules {
         has_part(NamePart::Given) && has_part(NamePart::Family)
     }
 
+    /// Returns whether a person's name can be in more than one field.
+    pub(crate) fn have_several_names(&self) -> bool {
+        let mut names = self
+            .iter()
+            .filter(|rule| rule.kind == Kind::Name && !rule.is_name_of_other);
+        self.writes_fhir() || names.next().is_some_and(|rule| rule.name_part.is_none()) || names.next().is_some()
+    }
+
     pub(crate) fn have_surname_in_name(&self) -> bool {
         self.by_name.contains_key("vorname") && !self.by_name.contains_key("nachname")
     }

@@ -46,7 +46,7 @@ impl Rules {
     /// Returns the dates in a `text` that a program writes to `field`. One that has two readings comes twice.
     pub fn dates_in(&self, field: &str, text: &str) -> Vec<WrittenDate> {
         static NUMBERS: LazyLock<Regex> =
-            LazyLock::new(|| crate::compile(r"[0-9]+[-./年][0-9][0-9]?[-./月][0-9]+日?|[0-9]{6,}"));
+            LazyLock::new(|| crate::compile(r"[0-9]+[-./年][0-9][0-9]?[-./月][0-9]+日?|[0-9]{8}T[0-9]{4}|[0-9]{6,}"));
         if !text.contains(char::is_numeric) || !self.move_dates() {
             return Vec::new();
         }
@@ -84,7 +84,8 @@ impl Rules {
         let has_century = date
             .split(|sign: char| !sign.is_ascii_digit())
             .any(|group| group.len() == "YYYY".len());
-        let days: BTreeSet<Date> = match day_of(date, None) {
+        let basic_form = date.split_once('T').and_then(|(day, _)| day_of(day, Some("YYYYMMDD")));
+        let days: BTreeSet<Date> = match day_of(date, None).or(basic_form) {
             Some(day) => [day].into(),
             None => formats
                 .chain(AMBIGUOUS_FORMATS.into_iter().filter(|_| has_century))

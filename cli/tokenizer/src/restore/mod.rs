@@ -3,18 +3,18 @@
 //! Only stand-ins that were given out are turned back. Nothing is decrypted, because a number with one wrong digit would
 //! then be another person's.
 
+mod documents;
+
 use std::collections::{BTreeSet, HashSet};
 use std::ops::Range;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
-use serde_json::value::RawValue;
 use unicode_normalization::UnicodeNormalization as _;
 use unicode_normalization::char::is_combining_mark;
 
 use crate::dates::{find_iso_dates, is_date};
 use crate::echoes::{RestoredValue, is_part_of_decimal};
-use crate::field_names::{is_foreign_key, precedes_person};
-use crate::json::{EditedJson, Node, Scalar, Value, is_identifier, is_number, names_and_values, parse_raw};
+use crate::json::{is_identifier, is_number, parse_raw};
 use crate::keys::{
     PersonToken, find_damaged_tokens, find_tokens, in_original_case, is_name_token, similar_aliases,
     with_plain_hyphens, with_usual_prefixes,
@@ -22,11 +22,9 @@ use crate::keys::{
 use crate::links::{Link, page_parameter};
 use crate::numbers::{digit_groups, digits_of, ends_with_country_code, with_digits, without_country_code};
 use crate::patterns::is_part_of_other_value;
-use crate::person_fields::is_named_id;
 use crate::recent::Recent;
 use crate::text::{continues_word, fold, splice};
 use crate::tokenizer::{JsonType, StandIn, StandInKind};
-use crate::value_classes::name_checksum;
 use crate::{Error, LINK_PARAMETER};
 
 /// The number of stand-ins that are remembered. Long values count as several.
@@ -41,9 +39,6 @@ pub(crate) const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.
 const DELIMITERS: &str = ":,;()$=|'*!/";
 /// The characters that need a backslash in the value of a FHIR search, beginning with the backslash itself.
 const FHIR_SEPARATORS: [char; 4] = ['\\', ',', '|', '$'];
-
-/// The names under which a tool takes an object with its arguments.
-const ARGUMENT_GROUPS: [&str; 7] = ["params", "input", "args", "arguments", "request", "req", "options"];
 
 #[derive(Default)]
 struct Original {
@@ -78,21 +73,6 @@ impl Original {
             ..Self::default()
         }
     }
-}
-
-/// The place of a value in the JSON of a request.
-#[derive(Clone, Copy, Default)]
-struct JsonPlace {
-    /// The number of objects and arrays around it.
-    depth: usize,
-    /// The number of objects among them.
-    level: usize,
-    /// The number of levels whose types a schema has fixed.
-    typed_levels: usize,
-    /// A checksum of the name of its member, if that is named like an id.
-    id_field: Option<u16>,
-    /// Whether its document is inside a string.
-    is_embedded: bool,
 }
 
 #[derive(Default)]
@@ -632,104 +612,6 @@ impl IssuedStandIns {
         }
         Ok(result)
     }
-
-    /// Turns back the stand-ins in the strings and numbers of a JSON document. All other bytes stay.
-    pub fn restore_json(&mut self, json: &str) -> Result<String, Error> {
-        self.restore_document(json, JsonPlace::default())
-    }
-
-    /// Does the same for the arguments of a tool. Its schema has fixed their own types, but not those in a filter.
-    pub fn restore_arguments(&mut self, json: &str) -> Result<String, Error> {
-        let place = JsonPlace {
-            typed_levels: 1,
-            ..JsonPlace::default()
-        };
-        self.restore_document(json, place)
-    }
-
-    fn restore_document(&mut self, json: &str, place: JsonPlace) -> Result<String, Error> {
-        let mut edited = EditedJson::new(json);
-        self.restore_values(parse_raw(json)?, place, &mut edited)?;
-        Ok(edited.finish())
-    }
-
-    fn restore_values(&mut self, raw: &RawValue, place: JsonPlace, edited: &mut EditedJson<'_>) -> Result<(), Error> {
-        let inner = JsonPlace {
-            depth: place.depth + 1,
-            ..place
-        };
-        match Node::of(raw, place.depth)? {
-            Node::Null | Node::InvalidString => {}
-            // Many tools take their filter as a string of JSON, in which an id needs its type too.
-            Node::Scalar(value) if !place.is_embedded && is_document_with_token(value.as_str()) => {
-                let place = JsonPlace {
-                    is_embedded: true,
-                    ..JsonPlace::default()
-                };
-                let restored = self.restore_document(value.as_str(), place)?;
-                edited.replace(raw, &value, restored);
-            }
-            Node::Scalar(value) => {
-                let integer = expanded_integer(&value);
-                let text = integer.as_deref().unwrap_or(value.as_str());
-                let restored = self.restore(text)?;
-                let field = place.id_field.filter(|_| place.level > place.typed_levels);
-                // A database such as MongoDB finds nothing for an id of another type.
-                match field.and_then(|field| self.originals.get(text)?.json_type(field)) {
-                    _ if restored == text => {}
-                    Some(JsonType::Number) if is_number(&restored) => edited.replace_with_json(raw, restored),
-                    // Outside a filter, even APIs that show this form expect a string.
-                    Some(JsonType::ObjectId) if place.level > 1 => {
-                        edited.replace_with_json(raw, serde_json::json!({"$oid": restored}).to_string());
-                    }
-                    _ => edited.replace(raw, &value, restored),
-                }
-            }
-            Node::Array(items) => {
-                for item in items {
-                    self.restore_values(item, inner, edited)?;
-                }
-            }
-            Node::Object(members) => {
-                let raw_names = names_and_values(raw)?.step_by(2);
-                for (raw_name, (name, member)) in raw_names.zip(members) {
-                    let is_operator = ["eq", "equals", "ne", "neq", "not", "in", "nin", "notIn"]
-                        .contains(&name.trim_start_matches(['$', '_']));
-                    let is_id =
-                        is_named_id(&name) || is_foreign_key(name.trim_end_matches('s')) || precedes_person(&name);
-                    self.restore_values(
-                        raw_name,
-                        JsonPlace {
-                            id_field: None,
-                            ..inner
-                        },
-                        edited,
-                    )?;
-                    let id_field = is_id
-                        .then(|| name_checksum(&name))
-                        .or(place.id_field.filter(|_| is_operator));
-                    let level = place.level + 1;
-                    // Some SDKs put all arguments into one object, which has a schema too.
-                    let has_arguments = level == place.typed_levels && ARGUMENT_GROUPS.contains(&name.as_str());
-                    self.restore_values(
-                        member,
-                        JsonPlace {
-                            id_field,
-                            level,
-                            typed_levels: place.typed_levels + usize::from(has_arguments),
-                            ..inner
-                        },
-                        edited,
-                    )?;
-                }
-            }
-        }
-        Ok(())
-    }
-}
-
-fn is_document_with_token(text: &str) -> bool {
-    text.trim_start().starts_with(['{', '[']) && text.contains("TKN-") && Value::parse(text).is_ok()
 }
 
 /// Returns the first of these `groups` of digits without the escape in `%27123-45-6789`, if they begin with one.
@@ -766,13 +648,6 @@ fn path_of(address: &str) -> &str {
         Some((_, rest)) => rest.split_once('/').unwrap_or_default().1,
         None => address.trim_start_matches('/'),
     }
-}
-
-/// Returns the integer that `value` writes with an exponent, as Java does in `1.23456789E8`.
-fn expanded_integer(value: &Scalar) -> Option<String> {
-    let Scalar::Literal(text) = value else { return None };
-    let number: f64 = Some(text).filter(|text| text.contains(['e', 'E']))?.parse().ok()?;
-    (number.fract() == 0.0 && (1e8..1e15).contains(&number)).then(|| number.to_string())
 }
 
 /// Returns whether `value` can be placed inside a quoted string of SQL or another query language without ending it.
