@@ -72,6 +72,12 @@ async fn a_date_is_stored_only_in_a_listed_field() {
         ),
         ("visits/list", json!({"filter": {"admitted": "2026-03-15"}}), "200"),
         ("visits/2026-03-15", json!({}), "403"),
+        ("visits?admitted__isnull=1", json!({}), "200"),
+        (
+            "db",
+            json!({"sql": "DELETE FROM visits WHERE admitted BETWEEN 20250101 AND 20250301"}),
+            "403",
+        ),
         ("visits", json!({"readings": {"2026-03-15": 5}}), "403"),
         ("visits", json!({"due": "20260315T090000Z"}), "403"),
         ("visits", json!({"due": {"year": 2026, "month": 3, "day": 15}}), "403"),
@@ -255,6 +261,11 @@ async fn a_fhir_resource_is_not_written_back_with_its_moved_dates() {
         ["403", "with PATCH"],
     );
     agent.expect("-X PUT --json @body.json $clinic/Condition/new-one", ["200", "OK"]);
+    let search = address.replace('/', "?_id=");
+    agent.expect(
+        &format!("-X PUT --json @body.json $clinic/{search}"),
+        ["403", "with PATCH"],
+    );
     let entry = json!({"resource": condition, "request": {"method": "PUT", "url": address}});
     fs::write(
         world.path("body.json"),

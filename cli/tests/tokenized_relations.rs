@@ -85,6 +85,12 @@ async fn a_list_that_was_not_shown_whole_is_neither_replaced_nor_changed_by_posi
             ["200", "OK"],
         ),
         (json!([{"op": "remove", "path": "/drugs/0"}]), ["200", "OK"]),
+        (
+            json!([{"op": "replace", "path": "/drugs/0", "value": {"drug": "c"}}]),
+            ["403", "a list 'drugs'"],
+        ),
+        (json!({"rows": [{"drugs": [{"drug": "c"}]}]}), ["403", "a list 'drugs'"]),
+        (json!({"filter": {"drugs": ["a"]}}), ["200", "OK"]),
         (json!({"tags": [{"drug": "b"}, {"drug": "c"}]}), ["200", "OK"]),
     ] {
         fs::write(world.path("body.json"), body.to_string()).unwrap();

@@ -15,7 +15,7 @@ use symbolon_wire::Code;
 
 use crate::Origin;
 use crate::api_response::ResponseTokenizer;
-use crate::fhir_patches::ends_with_token;
+use crate::fhir_patches::selects_by_token;
 use crate::{Session, SharedStandIns, named_people};
 
 /// The request headers with which some servers change the method.
@@ -131,7 +131,8 @@ impl ApiFilter {
         // Unlike POST, these methods never search.
         origin.unsafe_fields.notes.are_stored = matches!(head.method, Method::PUT | Method::PATCH);
         origin.unsafe_fields.is_certain_write = head.method != Method::POST;
-        origin.unsafe_fields.replaces_shown_record = head.method == Method::PUT && ends_with_token(&origin.path);
+        origin.unsafe_fields.replaces_shown_record =
+            head.method == Method::PUT && selects_by_token(&head.uri.to_string());
         self.session.check_no_prompt(&origin.path, &body).map_err(forbidden)?;
         self.session.check_no_mcp(&body).map_err(forbidden)?;
         let (uri, link) = self.restore_address(target, head, &mut origin)?;

@@ -30,16 +30,18 @@ pub(crate) fn replaces_shown_resource(bundle: &Value) -> bool {
     let is_replacement = |entry: &Value| {
         let text = |name: &str| entry.member("request")?.member(name)?.as_text();
         text("method").is_some_and(|method| method.eq_ignore_ascii_case("PUT"))
-            && text("url").is_some_and(ends_with_token)
+            && text("url").is_some_and(selects_by_token)
     };
     matches!(bundle.member("entry"), Some(Value::Array(entries)) if entries.iter().any(is_replacement))
 }
 
-/// Returns whether the path of `address` is like `Patient/TKN-…`.
-pub(crate) fn ends_with_token(address: &str) -> bool {
-    let path = address.split('?').next().unwrap_or_default();
+/// Returns whether `address` is like `Patient/TKN-…` or `Patient?identifier=TKN-…`.
+pub(crate) fn selects_by_token(address: &str) -> bool {
+    let (path, query) = address.split_once('?').unwrap_or((address, ""));
     let id = path.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
-    find_tokens(&with_usual_prefixes(&unescape(id))).next().is_some()
+    [id, query]
+        .iter()
+        .any(|part| find_tokens(&with_usual_prefixes(&unescape(part))).next().is_some())
 }
 
 fn fhirpath_operation(operation: &Value) -> Option<Value> {

@@ -13,8 +13,8 @@ use symbolon_client::renewal::{self, Renewal, Schedule};
 use symbolon_client::{Client, Rights};
 use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{
-    Document, FormCounts, IssuedStandIns, KeyVersion, Lookups, Notice, NoticeKind, Outcome, PersonToken, RecordReader,
-    RestoredValue, Rules, StandIn, TEXT_BYTES_MAX, Tokenizer, prompt, unescape,
+    Document, EarlierNames, FormCounts, IssuedStandIns, KeyVersion, Lookups, Notice, NoticeKind, Outcome, PersonToken,
+    RecordReader, RestoredValue, Rules, StandIn, TEXT_BYTES_MAX, Tokenizer, prompt, unescape,
 };
 use symbolon_wire::Code;
 
@@ -647,8 +647,12 @@ impl Session {
         }
         let mut stand_ins = Vec::new();
         let neighbours = self.neighbours();
+        let mut earlier_names = EarlierNames::default();
         let result = rewrite(&mut |text| {
-            let text = self.tokenizer.lock().tokenize_text(text, &lookups, &mut stand_ins)?;
+            let text = self
+                .tokenizer
+                .lock()
+                .tokenize_next_text(&mut earlier_names, text, &lookups, &mut stand_ins)?;
             let hide_names = |text: String, other: &Arc<Self>| other.tokenizer.lock().hide_known_names(&text, &lookups);
             neighbours.iter().try_fold(text, hide_names)
         });

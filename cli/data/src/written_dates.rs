@@ -91,7 +91,11 @@ impl WrittenDates {
                 .any(|year| text.starts_with(year));
         let name = place.parents.last().map_or(place.field, String::as_str);
         // In MongoDB, a 1 sorts, selects or removes a field.
-        let is_flag = text == "1" && !name.contains('(') && rules.have_date_in(name);
+        let is_flag = text == "1"
+            && !name.contains('(')
+            && [name, without_operator(name)]
+                .iter()
+                .any(|name| rules.have_date_in(name));
         if self.unlisted_field.is_none()
             && !is_flag
             && !name.to_ascii_lowercase().ends_with("zone")
@@ -206,7 +210,8 @@ fn label_at_end_of(text: &str) -> Option<&str> {
         .find(is_name)?;
     // In a sentence, a date follows any word.
     let (_, operator) = text.rsplit_once(label)?;
-    operator.contains(['=', '<', '>', ':', '\'', '"']).then_some(label)
+    (operator.contains(['=', '<', '>', ':', '\'', '"']) || operator.to_ascii_lowercase().contains("between"))
+        .then_some(label)
 }
 
 /// Returns whether a POST to a path such as `/visits/list` or `/visit/findMany` changes nothing.

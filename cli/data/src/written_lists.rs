@@ -3,6 +3,7 @@
 use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{ListLoss, Tokenizer};
 
+use crate::write_conditions::has_conditions;
 use crate::written_paths::last_name_in;
 
 /// Returns the name of such a list in the body of an update: one that it replaces, or whose items it selects by position.
@@ -11,25 +12,29 @@ pub(crate) fn find_incomplete_list<'v>(body: &'v Value, tokenizer: &Tokenizer) -
         matches!(value, Value::Array(items) if !items.is_empty()) && tokenizer.loss_of_list(name).is_some()
     };
     match body {
-        Value::Array(operations) => operations.iter().find_map(|operation| {
-            let paths = ["path", "from"]
-                .into_iter()
-                .filter_map(|name| operation.member(name)?.as_text());
-            paths.into_iter().find_map(|path| {
-                let name = last_name_in(path);
-                let replaces_list = operation.member("value").is_some_and(|value| is_replaced(name, value));
-                shortened_list_in(path, tokenizer).or(replaces_list.then_some(name))
-            })
-        }),
-        Value::Object(members) => members.iter().find_map(|(name, value)| match value {
-            // A FHIRPath Patch has its path in such a member.
-            _ if name == "valueString" => shortened_list_in(value.as_text()?, tokenizer),
-            Value::Array(items) if name == "parameter" || name == "part" => {
-                items.iter().find_map(|item| find_incomplete_list(item, tokenizer))
-            }
-            Value::Object(_) => find_incomplete_list(value, tokenizer),
-            _ => is_replaced(name, value).then_some(&**name),
-        }),
+        Value::Array(items) => items.iter().find_map(|item| find_incomplete_list(item, tokenizer)),
+        Value::Object(members) => members
+            .iter()
+            .filter(|(name, _)| !has_conditions(name))
+            .find_map(|(name, value)| {
+                match (name.as_str(), value.as_text()) {
+                    // A FHIRPath Patch has its path in a `valueString`.
+                    ("from" | "path" | "valueString", Some(path)) => {
+                        let (list, new_value) = (last_name_in(path), body.member("value"));
+                        let replaces_item = path
+                            .rsplit('/')
+                            .next()
+                            .is_some_and(|position| position.parse::<usize>().is_ok())
+                            && body.member("op").and_then(Value::as_text) == Some("replace")
+                            && matches!(new_value, Some(Value::Object(_)))
+                            && tokenizer.loss_of_list(list).is_some();
+                        let replaces_list = new_value.is_some_and(|value| is_replaced(list, value));
+                        shortened_list_in(path, tokenizer).or((replaces_item || replaces_list).then_some(list))
+                    }
+                    _ if is_replaced(name, value) => Some(&**name),
+                    _ => find_incomplete_list(value, tokenizer),
+                }
+            }),
         _ => None,
     }
 }

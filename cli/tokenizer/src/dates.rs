@@ -225,9 +225,10 @@ pub(crate) fn find_iso_dates(text: &str) -> impl Iterator<Item = Range<usize>> {
 /// Returns the dates such as `07/13/20` that a time of day follows, as programs write them into a text.
 pub(crate) fn find_time_stamps(text: &str) -> impl Iterator<Item = Range<usize>> {
     static STAMP: LazyLock<Regex> = LazyLock::new(|| {
-        crate::compile(
-            r"(?-u)\b([0-3]?\d[/.-][0-3]?\d[/.-](?:19|20)\d\d|[0-3]\d[/.][0-3]\d[/.]\d\d),? [0-2]?\d:[0-5]\d",
-        )
+        crate::compile(concat!(
+            r"(?-u)\b((?:(?:0?[1-9]|1[0-2])[/.-][0-3]?\d|[0-3]?\d[/.-](?:0?[1-9]|1[0-2]))[/.-](?:(?:19|20)\d\d|[0-3]\d)",
+            r"|(?:19|20)\d\d[/.][01]?\d[/.][0-3]?\d)(?:,? |T)[0-2]?\d:[0-5]\d"
+        ))
     });
     let stamps = text.contains(':').then(|| STAMP.captures_iter(text));
     stamps

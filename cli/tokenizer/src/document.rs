@@ -416,9 +416,12 @@ impl Part {
         match self {
             Self::Field(position) if is_beside_record => drop(positions.insert(*position)),
             Self::Array { items, .. } => {
+                let is_record = |part: &Self| matches!(part, Self::Record(..));
+                let has_record = |item: &Self| matches!(item, Self::Object(members) if members.iter().any(|(_, part)| is_record(part)));
+                // In an inner list of other people, an item without a record can describe any of them.
+                let is_inherited = is_beside_record && !items.iter().any(|item| is_record(item) || has_record(item));
                 for item in items {
-                    let has_record = || matches!(item, Self::Object(members) if members.iter().any(|(_, part)| matches!(part, Self::Record(..))));
-                    item.collect_fields_beside_records(is_beside_record || has_record(), positions);
+                    item.collect_fields_beside_records(is_inherited || has_record(item), positions);
                 }
             }
             Self::Object(members) => members

@@ -24,7 +24,9 @@ pub(crate) fn is_group(name: &str) -> bool {
 /// Returns whether an object of this `name`, which has an id of its own inside a record, may be another person. No list has
 /// all words for those, so only the usual parts of a record are exempt.
 pub(crate) fn may_be_other_person(name: &str) -> bool {
-    const PARTS: &str = "account case cases chart course courses cycle cycles group history plan plans pregnancies pregnancy profile record summary";
+    const PARTS: &str = "account care case cases chart clinical course courses cycle cycles data details ehr enrollment group \
+                         history hospitalization plan plans pregnancies pregnancy profile record registration summary therapy \
+                         timeline";
     let is_part = |word: &String| PARTS.split(' ').any(|other| other == word);
     !(name.is_empty() || is_wrapper(name) || has_things(name) || is_named_thing(name) || is_word_for_any_record(name))
         && (name.len() > NAME_BYTES_MAX

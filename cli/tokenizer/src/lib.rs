@@ -88,6 +88,7 @@ pub use keys::{
 };
 pub use links::{ContinuedRequest, Link, page_parameter};
 pub use markup::Markup;
+pub use nearby_values::EarlierNames;
 pub use notices::{Notice, NoticeKind};
 pub use person_fields::{is_general_key, is_second_id};
 pub use person_ids::{id_in_link, ids_in_cell, long_salesforce_id, unpadded_spelling, usual_spelling};

@@ -51,7 +51,7 @@ impl BirthdayIndex {
 
 /// The people whom the end of the latest texts has named. A prompt can have a name in one turn, and the birthday in the next.
 #[derive(Default)]
-pub(crate) struct EarlierNames {
+pub struct EarlierNames {
     /// Each person, with the number of bytes since their name.
     distances: BTreeMap<PersonToken, usize>,
 }

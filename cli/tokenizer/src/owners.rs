@@ -13,6 +13,7 @@ use crate::field_names::{
     has_only_staff, is_foreign_key, is_full_name, is_other_role, is_plain_name, is_subject_of_record,
     is_word_for_patient, is_word_for_person, is_word_for_relative, kind_of_people, precedes_person,
 };
+use crate::groups::is_group;
 use crate::implied_owners::{Evidence, ImpliedOwner};
 use crate::json::{Value, is_identifier};
 use crate::keys::KeyVersion;
@@ -483,10 +484,9 @@ impl<'a> Planner<'a> {
         let mut own_rules = rules.iter().filter_map(|(rule, _)| *rule);
         let describes_person =
             own_rules.any(|rule| rule.kind == Kind::Date(Shift::Birthday) || rule.name_part.is_some());
-        let person_rule = self
-            .rules
-            .for_column("id")
-            .filter(|rule| rule.names_person() && describes_person && !is_role_at_work(place.name))?;
+        let person_rule = self.rules.for_column("id").filter(|rule| {
+            rule.names_person() && describes_person && !is_role_at_work(place.name) && !is_group(place.name)
+        })?;
         if self.keys.version() == KeyVersion::Two {
             rules.get_mut(position)?.0 = Some(person_rule);
             return None;
@@ -600,7 +600,8 @@ impl<'a> Planner<'a> {
             // Beside an address and results, a kept value may be a household's or a person's, and not a clinic's.
             let may_describe_people = own_fields().any(|field| match field.kind {
                 Kind::Alias | Kind::Number => !part.has_group_of_people(),
-                kind => kind == Kind::Date(Shift::Birthday),
+                Kind::Id => field.value.as_str().contains('@'),
+                kind => kind == Kind::Date(Shift::Birthday) || field.rule.name_part.is_some(),
             });
             let mut beside_records = HashSet::new();
             if is_list && may_describe_people {

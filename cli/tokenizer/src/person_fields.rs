@@ -492,9 +492,11 @@ fn wrapped_ids(value: &Value) -> Vec<&str> {
                 .find(|(name, _)| name == "value" || is_type_wrapper(name) || is_type(name));
             // Baserow has a label in `value`.
             let is_label = |(_, value): &&(String, Value)| {
-                value
-                    .as_text()
-                    .is_some_and(|text| text.contains(' ') || !text.contains(char::is_numeric))
+                value.as_text().is_some_and(|text| {
+                    text.starts_with(char::is_uppercase)
+                        && text.contains(char::is_lowercase)
+                        && !text.contains(char::is_numeric)
+                })
             };
             let own_id = wrapped
                 .filter(is_label)

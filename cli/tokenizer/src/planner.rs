@@ -661,6 +661,7 @@ impl<'a> Planner<'a> {
                     false => {
                         (has_id_as_key || is_group_of_people(place.name))
                             && neighbour.is_none()
+                            && !has_only_staff(place.name)
                             && self.has_identity_from(start.0)
                     }
                 };

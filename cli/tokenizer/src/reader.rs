@@ -75,6 +75,8 @@ pub struct RecordReader {
     expects_unknown_headers: bool,
     /// Whether the latest row ends with a backslash, with which MySQL continues a value in the next line.
     may_continue_row: bool,
+    /// Whether any row below the header has been read.
+    has_read_row: bool,
 }
 
 /// Returns whether a last line with one cell is neither a row with another separator, nor an id where the file was cut off.
@@ -342,7 +344,10 @@ impl RecordReader {
             self.follows_empty_row = true;
             return Ok(None);
         }
-        if !self.had_numbered_id && row.cells.len() > 1 && texts().all(|text| is_name_of_column_type(text)) {
+        if !std::mem::replace(&mut self.has_read_row, true)
+            && row.cells.len() > 1
+            && texts().all(|text| is_name_of_column_type(text))
+        {
             self.has_dropped_text = true;
             return Ok(None);
         }

@@ -1,6 +1,7 @@
 //! Remembers the lists that were not shown whole. A write that relies on what it has seen of one would destroy the rest.
 
 use crate::document::Part;
+use crate::envelopes::is_wrapper;
 use crate::json::Value;
 use crate::recent::Recent;
 
@@ -29,14 +30,13 @@ impl ShownLists {
         let loss = match (part, value) {
             (Part::Required(part, _), _) => return self.remember(name, part, value),
             (Part::Array { items, .. }, Some(Value::Array(values))) if values.len() < items.len() => ListLoss::Items,
-            (Part::Array { items, .. }, Some(Value::Array(values)))
-                if values.contains(&Value::Null) || items.iter().any(has_removed_value) =>
-            {
+            (Part::Array { items, .. }, Some(Value::Array(values))) if items.iter().zip(values).any(has_lost_value) => {
                 ListLoss::Values
             }
             _ => return,
         };
-        if self.loss_of(name) < Some(loss) {
+        // Such a list has the records of a page, and is no field.
+        if self.loss_of(name) < Some(loss) && !is_wrapper(name) {
             self.0.insert(name.to_owned(), loss, 1);
         }
     }
@@ -44,6 +44,11 @@ impl ShownLists {
     pub(crate) fn loss_of(&self, name: &str) -> Option<ListLoss> {
         self.0.get(name).copied()
     }
+}
+
+/// Returns whether an item has lost anything. A null can be the API's own.
+fn has_lost_value((item, shown): (&Part, &Value)) -> bool {
+    *shown == Value::Null && !matches!(item, Part::Empty(_)) || has_removed_value(item)
 }
 
 fn has_removed_value(part: &Part) -> bool {

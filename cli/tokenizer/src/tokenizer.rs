@@ -155,7 +155,7 @@ pub struct Tokenizer {
     pub(crate) moved_dates: MovedDates,
     pub(crate) shown_dates: ShownDates,
     pub(crate) shown_lists: ShownLists,
-    /// The people whom the latest texts of a prompt have named.
+    /// The people whom the earlier texts of the current prompt have named.
     pub(crate) earlier_names: EarlierNames,
     pub(crate) shown_numbers: Recent<String, ()>,
     /// The short texts that responses have had in kept fields.
@@ -271,6 +271,21 @@ impl Tokenizer {
     /// Returns whether `text` repeats a passage of a note in which a date was moved.
     pub fn has_moved_date_in(&self, text: &str) -> bool {
         self.moved_dates.appear_in(text)
+    }
+
+    /// Does the same as [`Self::tokenize_text`] for the next text of a prompt, whose `earlier` texts may have named people.
+    pub fn tokenize_next_text(
+        &mut self,
+        earlier: &mut EarlierNames,
+        text: &str,
+        lookups: &Lookups,
+        stand_ins: &mut Vec<StandIn>,
+    ) -> Result<String, Error> {
+        // The texts of several prompts can take turns.
+        self.earlier_names = std::mem::take(earlier);
+        let shown = self.tokenize_text(text, lookups, stand_ins);
+        *earlier = std::mem::take(&mut self.earlier_names);
+        shown
     }
 
     /// Returns the greatest loss of any list that this run has shown in a member of this `name`.

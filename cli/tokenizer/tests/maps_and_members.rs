@@ -1,7 +1,7 @@
 //! An erasure reaches a person in a map, in an inner member or in a cell, and spares the others around them.
 
 use serde_json::{Value, json};
-use symbolon_tokenizer::{FHIR_RULES, KeyVersion, Rules};
+use symbolon_tokenizer::{EarlierNames, FHIR_RULES, KeyVersion, Rules};
 
 use crate::{Run, rules};
 
@@ -24,6 +24,8 @@ fn patient(id: u8, code: &str) -> Value {
 fn an_erasure_removes_its_person_from_a_map_or_a_batch_and_nobody_else() {
     let (erased, other) = (patient(7, "B20"), patient(8, "E11"));
     for document in [
+        json!({"last_name": "Kern", "code": "B20", "visits": {"1": {"patient_id": 7}, "2": other}}),
+        json!([{"patient_id": {"id": 9, "value": "MRN 7"}, "code": "B20"}, other]),
         json!({"export_id": "e-123456", "patients": {"7": erased, "8": other}}),
         json!({"sender": {"phone": "617-555-0100"}, "messages": [
             {"patient": {"id": 7, "last_name": "Kern"}, "results": [{"code": "B20"}]},
@@ -140,8 +142,33 @@ fn a_prompt_loses_a_birthday_in_the_turn_after_the_name() {
     let mut run = Run::with_keys(rules("id=person; name=name; dob=birthday"), false, KeyVersion::Two);
     run.json(&json!({"id": 7, "name": "Ann Kern", "dob": "1980-05-15"}));
     run.lookups.is_from_program = true;
-    run.prompt("I am Ann Kern");
-    assert!(run.prompt("1980-05-15").starts_with("TKN-"));
-    run.prompt(&"and so on ".repeat(200));
-    assert_eq!(run.prompt("1980-05-15"), "1980-05-15");
+    let long_text = "and so on ".repeat(200);
+    for (turns, is_replaced) in [
+        (["I am Ann Kern", "Born?"], true),
+        (["Hello", "Born?"], false),
+        (["I am Ann Kern", &long_text], false),
+    ] {
+        let mut earlier = EarlierNames::default();
+        let mut tokenize = |text| {
+            run.tokenizer
+                .tokenize_next_text(&mut earlier, text, &run.lookups, &mut Vec::new())
+                .unwrap()
+        };
+        let [_, _, date] = [turns[0], turns[1], "1980-05-15"].map(&mut tokenize);
+        assert_eq!(date.starts_with("TKN-"), is_replaced, "{turns:?}");
+    }
+}
+
+#[test]
+fn a_household_and_a_map_of_doctors_need_no_key() {
+    for document in [
+        json!([{"id": 8, "household": {"id": 7, "last_name": "Kern", "code": "E11"}}]),
+        json!({"doctors": {"12": {"last_name": "Gray", "code": "E11"}}, "patients": [patient(8, "Z01")]}),
+    ] {
+        let rules = rules("id=person; patient_id=person; last_name=name; code=keep; household_id=id");
+        assert!(
+            shown_without_seven(rules, KeyVersion::Two, &document.to_string()).contains("E11"),
+            "{document}"
+        );
+    }
 }

@@ -287,7 +287,7 @@ fn is_widening_setting(name: &str, value: &str) -> bool {
     match &*words {
         [word] if word == "or" => true,
         [word] if word == "include" => includes_others(value),
-        [word, _, ..] if word == "include" && ["1", "true"].contains(&value) => selects_others(name),
+        [word, _] if word == "include" && ["1", "true"].contains(&value) => selects_others(name),
         // `type=OR` can be the theatre too, and is then only too careful.
         [word] if word == "condition" || word == "type" => value.eq_ignore_ascii_case("or"),
         // In `date_op=>=`, the sign belongs to another field.
