@@ -72,6 +72,7 @@ async fn a_date_is_stored_only_in_a_listed_field() {
         ),
         ("visits/list", json!({"filter": {"admitted": "2026-03-15"}}), "200"),
         ("visits/2026-03-15", json!({}), "403"),
+        ("visits?admitted_lt=180000000", json!({}), "403"),
         ("visits?admitted__isnull=1", json!({}), "200"),
         (
             "db",

@@ -330,6 +330,12 @@ async fn data_add_says_what_would_not_join_or_have_no_effect() {
             0,
             "no element gendr",
         ),
+        (
+            r#"{"resourceType":"Patient","id":"1"}"#,
+            "--rule Encounter.id=keep",
+            0,
+            "references keep their tokens",
+        ),
         (patients, "--rule uuid=person", 0, r#""patient_uuid" = "person""#),
         (drugs, "--rule id=person", 0, r#""patient_id" = "person"#),
         (

@@ -90,6 +90,7 @@ async fn a_list_that_was_not_shown_whole_is_neither_replaced_nor_changed_by_posi
             ["403", "a list 'drugs'"],
         ),
         (json!({"rows": [{"drugs": [{"drug": "c"}]}]}), ["403", "a list 'drugs'"]),
+        (json!({"drugs": []}), ["403", "a list 'drugs'"]),
         (json!({"filter": {"drugs": ["a"]}}), ["200", "OK"]),
         (json!({"tags": [{"drug": "b"}, {"drug": "c"}]}), ["200", "OK"]),
     ] {

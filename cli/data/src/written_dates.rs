@@ -85,10 +85,12 @@ impl WrittenDates {
                 .map(String::as_str)
                 .chain([place.field])
         };
+        // A Unix time can begin like such a year.
         let is_placeholder = ["0", "-1"].contains(&text)
             || ["0000", "0001", "1800", "9999"]
                 .iter()
-                .any(|year| text.starts_with(year));
+                .any(|year| text.starts_with(year))
+                && text.bytes().take_while(u8::is_ascii_digit).count() <= "YYYYMMDD".len();
         let name = place.parents.last().map_or(place.field, String::as_str);
         // In MongoDB, a 1 sorts, selects or removes a field.
         let is_flag = text == "1"

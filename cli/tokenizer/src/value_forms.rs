@@ -142,12 +142,14 @@ fn usual_forms(class: ValueClass, value: &str) -> Vec<String> {
     }
 }
 
-/// Returns `name` in lower case, with two letters for each umlaut.
+/// Returns `name` in lower case, with two letters for each umlaut, ø and å.
 pub(crate) fn without_umlauts(name: &str) -> String {
     name.to_lowercase()
         .replace('ä', "ae")
         .replace('ö', "oe")
         .replace('ü', "ue")
+        .replace('ø', "oe")
+        .replace('å', "aa")
 }
 
 /// Returns whether `value` is a short code of capitals and digits that begins with a letter.

@@ -95,7 +95,13 @@ fn a_resource_keeps_its_drug_and_its_validity_and_loses_a_time_stamp() {
 
 #[test]
 fn a_note_loses_its_name_in_other_standard_spellings() {
-    for (name, note) in [("Müller", r"M\'fcller"), ("Weiß", "WEIẞ"), ("كريمي", "کریمی")] {
+    for (name, note) in [
+        ("Müller", r"M\'fcller"),
+        ("Weiß", "WEIẞ"),
+        ("Bjørnstad", "Bjoernstad"),
+        ("Ågård", "Aagaard"),
+        ("كريمي", "کریمی"),
+    ] {
         let shown = Run::new("id=person; name=name; note=text").json(&json!({"id": 7, "name": name, "note": note}));
         assert_eq!(crate::blank(shown["note"].as_str().unwrap()), "_", "{name}");
     }
@@ -171,4 +177,16 @@ fn a_household_and_a_map_of_doctors_need_no_key() {
             "{document}"
         );
     }
+}
+
+#[test]
+fn the_rule_for_the_id_in_a_dbref_applies_to_the_records_that_it_refers_to() {
+    let id = "65a100000000000000000001";
+    let rules = Rules::parse("person_record = ['last_name']\n[fields]\n'$id' = 'person'\nlast_name = 'name'").unwrap();
+    let mut run = Run::with_keys(rules, true, KeyVersion::Two);
+    run.release(id);
+    assert!(
+        run.hide(&json!({"_id": {"$oid": id}, "last_name": "Kern"}).to_string())
+            .contains("last_name")
+    );
 }

@@ -321,3 +321,15 @@ fn a_dose_that_equals_an_id_stays_and_a_name_in_two_cells_does_not() {
     let row = run.prompt(r#"{"f":[{"v":"Carmen"},{"v":"Villalobos"}]}"#);
     assert_eq!(crate::blank(&row), r#"{"f":[{"v":"_"},{"v":"_"}]}"#);
 }
+
+#[test]
+fn an_address_that_is_made_of_a_token_stays_and_a_number_in_a_setting_does_not() {
+    let mut run = Run::new("id=person; name=name; ssn=number");
+    let shown = run.json(&json!({"id": 1001, "name": "Ann Kern", "ssn": 123_456_789}));
+    let address = format!("{}@clinic.example", shown["id"].as_str().unwrap());
+    assert_eq!(ask(&mut run, &address), address);
+    assert!(!ask(&mut run, &format!("akern.{address}")).contains("akern"));
+    let request = json!({"documents": [{"ssn": 123_456_789}], "max_tokens": 100}).to_string();
+    let sent = prompt::rewrite(&request, &mut |text| Ok(run.prompt(text))).unwrap();
+    assert!(!sent.contains("123456789") && sent.contains(":100"), "{sent}");
+}

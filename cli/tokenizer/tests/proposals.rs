@@ -292,3 +292,12 @@ fn a_flag_with_a_date_is_not_kept_and_a_day_of_the_month_is_no_birthday() {
         "patient_id=person; birth_day=?; paid=?; done=date; active=?"
     );
 }
+
+#[test]
+fn a_version_is_no_date_and_only_harmless_fields_are_kept() {
+    let rules =
+        propose(r#"{"api_version":"2023-10-16","PA_ID":"PA7654321","address":{"unit":"Flat 4B"},"totalItems":3}"#);
+    for rule in ["api_version=?", "PA_ID=id", "unit=?", "totalItems=keep"] {
+        assert!(rules.contains(rule), "{rules}");
+    }
+}
