@@ -8,7 +8,7 @@ use regex::{Captures, Regex};
 use crate::REPLACEMENTS_MAX;
 use crate::envelopes::has_things;
 use crate::field_words::field_words;
-use crate::keys::KeyVersion;
+use crate::keys::{KeyVersion, find_tokens};
 use crate::numbers::{check_digit, digits_of};
 use crate::rules::Kind;
 use crate::text::{Finding, FoldedText, Replacement};
@@ -73,7 +73,7 @@ pub(crate) fn find_patterns(text: &str, version: KeyVersion, are_known: impl Fn(
     };
     let emails = EMAIL
         .find_iter(text)
-        .filter(|email| !is_escape(email) && !is_shorthand(email.as_str()));
+        .filter(|email| !is_escape(email) && !is_shorthand(email.as_str()) && !has_token_as_user(email.as_str()));
     let emails = emails.take(REPLACEMENTS_MAX + 1);
     let mut findings: Vec<Finding> = emails
         .map(|email| finding(without_opening(text, email.range()), Kind::Id))
@@ -238,6 +238,14 @@ pub(crate) fn find_labelled_names(
     let names =
         values.filter(move |(_, range)| NAME.is_match(&text[range.clone()]) && !is_sentence(&text[range.clone()]));
     names.take(REPLACEMENTS_MAX + 1)
+}
+
+/// Returns whether a program has made `address` from a token, as in `TKN-…@clinic.example`. With another token in place of
+/// its domain, it would not turn back.
+fn has_token_as_user(address: &str) -> bool {
+    find_tokens(address)
+        .next()
+        .is_some_and(|token| token.start == 0 && address[token.end..].starts_with('@'))
 }
 
 /// Returns whether `@` means "at" in something like `O2@2L.No` or `10mg@hs.prn`, where a rate or a time stands in place of

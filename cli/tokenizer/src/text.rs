@@ -351,13 +351,7 @@ pub(crate) fn disjoint(text: &str, findings: Vec<Finding>) -> Vec<Finding> {
         };
         while let Some(token) = tokens.peek().filter(|token| token.start < range.end).cloned() {
             add_piece(range.start..token.start);
-            // A program has made this address from a token, which turns back only beside its own domain.
-            let has_only_domain = token.start == range.start && text.get(token.end..range.end).is_some_and(is_domain);
-            range.start = if has_only_domain {
-                range.end
-            } else {
-                range.start.max(token.end)
-            };
+            range.start = range.start.max(token.end);
             if token.end > range.end {
                 break;
             }
@@ -366,16 +360,6 @@ pub(crate) fn disjoint(text: &str, findings: Vec<Finding>) -> Vec<Finding> {
         add_piece(range);
     }
     pieces
-}
-
-/// Returns whether `text` is the end of an email address, from its `@` on.
-fn is_domain(text: &str) -> bool {
-    let domain = text.strip_prefix('@');
-    domain.is_some_and(|domain| {
-        domain
-            .bytes()
-            .all(|byte| byte.is_ascii_alphanumeric() || b".-".contains(&byte))
-    })
 }
 
 /// Returns `text` with `replacements`, which must be in order and must not overlap.

@@ -329,6 +329,9 @@ fn an_address_that_is_made_of_a_token_stays_and_a_number_in_a_setting_does_not()
     let address = format!("{}@clinic.example", shown["id"].as_str().unwrap());
     assert_eq!(ask(&mut run, &address), address);
     assert!(!ask(&mut run, &format!("akern.{address}")).contains("akern"));
+    let at_domain = |domain: &str| address.replace("clinic", domain);
+    assert_eq!(ask(&mut run, &at_domain("münchen")), at_domain("münchen"));
+    assert!(!ask(&mut run, &at_domain("ann-kern")).contains("kern"));
     let request = json!({"documents": [{"ssn": 123_456_789}], "max_tokens": 100}).to_string();
     let sent = prompt::rewrite(&request, &mut |text| Ok(run.prompt(text))).unwrap();
     assert!(!sent.contains("123456789") && sent.contains(":100"), "{sent}");
