@@ -101,7 +101,13 @@ fn usual_forms(class: ValueClass, value: &str) -> Vec<String> {
     /// A flat and the name of a house can precede the street.
     const ADDRESS_PARTS_MAX: usize = 3;
     match class {
-        _ if class.is_name() && !value.is_ascii() => vec![without_umlauts(value)],
+        _ if class.is_name() && !value.is_ascii() => {
+            // Åström is written as Aastroem, but also as Astroem.
+            let with_plain_letters = value.to_lowercase().replace('ø', "o").replace('å', "a");
+            let mut forms = vec![without_umlauts(value), without_umlauts(&with_plain_letters)];
+            forms.dedup();
+            forms
+        }
         ValueClass::Alias | ValueClass::Town if value.contains('\n') => {
             // The name of a town can be an ordinary word.
             let lines = value.lines().map(str::trim).filter(|line| line.contains(' '));

@@ -100,6 +100,10 @@ fn a_note_loses_its_name_in_other_standard_spellings() {
         ("Weiß", "WEIẞ"),
         ("Bjørnstad", "Bjoernstad"),
         ("Ågård", "Aagaard"),
+        ("Åström", "Astroem"),
+        ("Åström", "Aastroem"),
+        ("Bjoernstad", "Bjørnstad"),
+        ("Aagaard", "Ågård"),
         ("كريمي", "کریمی"),
     ] {
         let shown = Run::new("id=person; name=name; note=text").json(&json!({"id": 7, "name": name, "note": note}));
