@@ -85,7 +85,7 @@ impl WrittenDates {
                 .map(String::as_str)
                 .chain([place.field])
         };
-        // A Unix time can begin like such a year.
+        // Placeholders have these years. A Unix time can begin with the same digits, but is longer.
         let is_placeholder = ["0", "-1"].contains(&text)
             || ["0000", "0001", "1800", "9999"]
                 .iter()

@@ -6,7 +6,8 @@ use symbolon_tokenizer::{ListLoss, Tokenizer};
 use crate::write_conditions::has_conditions;
 use crate::written_paths::last_name_in;
 
-/// Returns the name of such a list in the body of an update: one that it replaces, or whose items it selects by position.
+/// Returns the name of a list that was not shown whole, if the `body` of an update replaces it or one of its items, or
+/// selects an item by a position that has moved.
 pub(crate) fn find_incomplete_list<'v>(body: &'v Value, tokenizer: &Tokenizer) -> Option<&'v str> {
     let members = match body {
         Value::Array(items) => return items.iter().find_map(|item| find_incomplete_list(item, tokenizer)),
