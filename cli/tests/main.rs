@@ -63,6 +63,7 @@ mod tokenized_apis;
 mod tokenized_dates;
 mod tokenized_files;
 mod tokenized_relations;
+mod tokenized_sources;
 mod tokenized_tools;
 mod tokenized_writes;
 mod tokens;

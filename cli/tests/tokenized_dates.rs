@@ -21,7 +21,7 @@ fn list_new_dates(world: &World, fields: &str) {
 async fn a_date_is_stored_only_in_a_listed_field() {
     let world =
         World::with_rule_set("--key prod/clinic --rule patient_id=person --rule admitted=date --rule start=date").await;
-    list_new_dates(&world, r#"["start"]"#);
+    list_new_dates(&world, r#"["start"]\nmay_replace = ["/visits/list"]"#);
     let (api, agent) = start_writer(&world);
     api.respond(JSON_HEAD, b"{}");
     let mutation = "mutation ($visit: Visit) { add(input: $visit) { id } }";
@@ -71,6 +71,7 @@ async fn a_date_is_stored_only_in_a_listed_field() {
             "200",
         ),
         ("visits/list", json!({"filter": {"admitted": "2026-03-15"}}), "200"),
+        ("waiting/list", json!({"admitted": "2026-03-15"}), "403"),
         ("visits/2026-03-15", json!({}), "403"),
         ("visits?admitted_lt=180000000", json!({}), "403"),
         ("visits?admitted__isnull=1", json!({}), "200"),
@@ -274,6 +275,71 @@ async fn a_fhir_resource_is_not_written_back_with_its_moved_dates() {
     )
     .unwrap();
     agent.expect("--json @body.json $clinic/fhir", ["403", "with PATCH"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_replaces_nothing_that_was_shown_in_part_unless_the_rules_permit_it() {
+    let world = World::with_rule_set("--key prod/clinic --rule code=keep").await;
+    list_new_dates(&world, r#"[]\nmay_replace = ["/patients/*/code", "tags"]"#);
+    let (api, agent) = start_writer(&world);
+    let item = json!({"code": "A", "hidden": "B"});
+    let patient = json!({"id": 7, "name": "Smith", "drugs": [item], "tags": [item], "home": item});
+    api.respond(JSON_HEAD, patient.to_string().as_bytes());
+    agent.expect("$clinic/patients/7", ["200", "drugs"]);
+    let patch = |operation: &str, path: &str, value: Value| json!([{"op": operation, "path": path, "value": value}]);
+    for (request, body, is_refused) in [
+        ("PUT $clinic/patients/7", json!({"code": "A"}), true),
+        ("PUT $clinic/patients/7/code", json!("A"), false),
+        ("PATCH $clinic/patients/7", json!({"drugs": []}), true),
+        ("PATCH $clinic/patients/7", json!({"drugs": null}), true),
+        ("PATCH $clinic/patients/7", json!({"home": null}), true),
+        (
+            "PATCH $clinic/patients/7",
+            json!({"tags": [], "home": {"code": "C"}}),
+            false,
+        ),
+        (
+            "PATCH $clinic/patients/7",
+            json!([{"op": "remove", "path": "/drugs"}]),
+            true,
+        ),
+        (
+            "PATCH $clinic/patients/7",
+            patch("replace", "/home", json!({"code": "C"})),
+            true,
+        ),
+        (
+            "PATCH $clinic/patients/7",
+            patch("replace", "/home/code", json!("C")),
+            false,
+        ),
+        (
+            "PATCH $clinic/patients/7",
+            patch("add", "/drugs/-", json!({"code": "C"})),
+            false,
+        ),
+        ("POST $clinic/patients/7", json!({"drugs": []}), true),
+        (
+            "POST $clinic/updateOne",
+            json!({"update": {"$set": {"home": {"code": "C"}}}}),
+            true,
+        ),
+        (
+            "POST $clinic/updateOne",
+            json!({"update": {"$set": {"home.code": "C"}}}),
+            false,
+        ),
+        ("POST $clinic/patients", json!({"drugs": []}), false),
+    ] {
+        fs::write(world.path("body.json"), body.to_string()).unwrap();
+        api.take_requests();
+        let response = agent.curl(&format!("--json @body.json -X {request}"));
+        assert_eq!(
+            (response.contains("may_replace = ["), api.take_requests().is_empty()),
+            (is_refused, is_refused),
+            "{request} {body}: {response}"
+        );
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -74,11 +74,11 @@ async fn a_list_that_was_not_shown_whole_is_neither_replaced_nor_changed_by_posi
     for (body, expected) in [
         (
             json!([{"op": "remove", "path": "/patients/0"}]),
-            ["403", "a list 'patients'"],
+            ["403", "has shown 'patients'"],
         ),
         (
             json!({"drugs": [{"drug": "a"}, {"drug": "c"}]}),
-            ["403", "a list 'drugs'"],
+            ["403", "has shown 'drugs'"],
         ),
         (
             json!([{"op": "add", "path": "/drugs/-", "value": {"drug": "c"}}]),
@@ -87,10 +87,13 @@ async fn a_list_that_was_not_shown_whole_is_neither_replaced_nor_changed_by_posi
         (json!([{"op": "remove", "path": "/drugs/0"}]), ["200", "OK"]),
         (
             json!([{"op": "replace", "path": "/drugs/0", "value": {"drug": "c"}}]),
-            ["403", "a list 'drugs'"],
+            ["403", "has shown 'drugs'"],
         ),
-        (json!({"rows": [{"drugs": [{"drug": "c"}]}]}), ["403", "a list 'drugs'"]),
-        (json!({"drugs": []}), ["403", "a list 'drugs'"]),
+        (
+            json!({"rows": [{"drugs": [{"drug": "c"}]}]}),
+            ["403", "has shown 'drugs'"],
+        ),
+        (json!({"drugs": []}), ["403", "has shown 'drugs'"]),
         (json!({"filter": {"drugs": ["a"]}}), ["200", "OK"]),
         (json!({"tags": [{"drug": "b"}, {"drug": "c"}]}), ["200", "OK"]),
     ] {

@@ -9,7 +9,7 @@ use crate::on_a_cluster::World;
 use crate::tokenized_apis::{PATIENT, after, without_values};
 
 /// An MCP server that prints the lines in `replies` for each request, with the request's id, and logs its input.
-const SERVER: &str = r#"
+pub(crate) const SERVER: &str = r#"
 import json, sys
 for line in sys.stdin:
     print(line, end="", file=open("received", "a"))

@@ -16,6 +16,8 @@ use symbolon_wire::Code;
 use crate::Origin;
 use crate::api_response::ResponseTokenizer;
 use crate::fhir_patches::selects_by_token;
+use crate::replaced_members::may_update;
+use crate::stated_sources::{parameters_in_form, parameters_in_json};
 use crate::{Session, SharedStandIns, named_people};
 
 /// The request headers with which some servers change the method.
@@ -131,6 +133,7 @@ impl ApiFilter {
         // Unlike POST, these methods never search.
         origin.unsafe_fields.notes.are_stored = matches!(head.method, Method::PUT | Method::PATCH);
         origin.unsafe_fields.is_certain_write = head.method != Method::POST;
+        origin.unsafe_fields.may_update = head.method != Method::POST || may_update(&origin.path);
         origin.unsafe_fields.replaces_shown_record =
             head.method == Method::PUT && selects_by_token(&head.uri.to_string());
         self.session.check_no_prompt(&origin.path, &body).map_err(forbidden)?;
@@ -145,6 +148,9 @@ impl ApiFilter {
         let path = if is_own_path_enough { &origin.path } else { uri.path() };
         self.check_allowed(&head.method, path, &parameters)
             .map_err(|reason| refusal(StatusCode::FORBIDDEN, reason))?;
+        if head.method == Method::PUT {
+            self.session.check_put(path).map_err(forbidden)?;
+        }
         if !body.is_empty() && !origin.may_write && !is_json(&media_type(&head.headers)) {
             return Err(refusal(
                 StatusCode::BAD_REQUEST,
@@ -152,7 +158,7 @@ impl ApiFilter {
             ));
         }
         self.session
-            .with_rules(|rules| named_people::in_path(uri.path(), rules, &mut origin.named_people));
+            .with_rules(|rules| origin.note_people_in_path(uri.path(), rules));
         self.note_people_in_form(uri.query().unwrap_or_default(), uri.path(), &mut origin);
         // The link to the next page may have nothing but a cursor.
         let first_request = link
@@ -168,6 +174,17 @@ impl ApiFilter {
         origin.api_path = uri.path().to_owned();
         self.restore_conditions(&mut head.headers, &mut origin)?;
         let body = self.restore_body(head, body, &mut origin)?;
+        let all_parameters = || {
+            let mut parameters = parameters_in_form(uri.query().unwrap_or_default().as_bytes());
+            parameters.extend(match is_json(&media_type(&head.headers)) && !body.is_empty() {
+                true => parameters_in_json(&String::from_utf8_lossy(&body)),
+                false => parameters_in_form(&body),
+            });
+            parameters
+        };
+        self.session
+            .apply_source(&mut origin, [uri.path(), head.uri.path()], all_parameters)
+            .map_err(forbidden)?;
         self.note_people_in_headers(&head.headers, &mut origin);
         if origin.subject.is_empty() {
             origin.set_subject(first_request.as_ref().map_or(uri.path(), |first| &first.subject));

@@ -8,7 +8,8 @@ use symbolon_tokenizer::field_names::{has_only_staff, is_word_for_relative};
 use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{
     ContinuedRequest, Document, Evidence, ImpliedOwner, IssuedStandIns, KeyVersion, Lookups, OpenRequest, PersonToken,
-    Record, RestoredValue, Rules, StandIn, StandInKind, Tokenizer, field_words, ids_in_cell, is_name_token, unescape,
+    Record, RestoredValue, Rules, SourceKind, StandIn, StandInKind, Tokenizer, field_words, ids_in_cell, is_name_token,
+    unescape,
 };
 
 use crate::named_people::{
@@ -31,6 +32,8 @@ pub struct Origin {
     pub(crate) api_host: String,
     /// The same path, or the name of the tool.
     pub(crate) subject: String,
+    /// What the rules say that it returns.
+    pub(crate) source_kind: SourceKind,
     /// The ids of the people whom the request names.
     pub(crate) named_people: Vec<String>,
     /// Whether the request has a parameter such as `mrn`, which is named after a person's id but is no person field.
@@ -126,7 +129,7 @@ impl Origin {
         let has_things = owner
             .as_ref()
             .is_some_and(|owner| owner.evidence == Evidence::UnknownOwner)
-            || ids.iter().any(|id| id == OTHER_PEOPLE) && evidence_for_owner(subject, true).is_some();
+            || ids.iter().any(|id| id == OTHER_PEOPLE) && self.evidence(subject, true).is_some();
         let has_relatives = tokenizer.keys().version() == KeyVersion::Two
             && asks_for_relatives(subject, !ids.is_empty(), tokenizer.rules());
         if has_relatives || self.row_ids.as_ref().is_some_and(RowIds::have_other_names) {
@@ -138,14 +141,24 @@ impl Origin {
         document
     }
 
+    /// Returns how certain it is that the request for `subject` returns somebody's things, unless it returns people.
+    fn evidence(&self, subject: &str, names_people: bool) -> Option<Evidence> {
+        match self.source_kind {
+            SourceKind::People => None,
+            SourceKind::Things => Some(Evidence::Things),
+            SourceKind::Nobody => Some(Evidence::Weak),
+            SourceKind::Any => evidence_for_owner(subject, names_people),
+        }
+    }
+
     fn find_topic(&self, tokenizer: &Tokenizer) -> Topic {
         let mut cursors = self
             .restored
             .iter()
             .filter_map(|restored| tokenizer.request_behind(restored));
-        let first_request = cursors.next().filter(|_| {
-            self.named_people.is_empty() && evidence_for_owner(&subject_of(&self.subject), false).is_some()
-        });
+        let first_request = cursors
+            .next()
+            .filter(|_| self.named_people.is_empty() && self.evidence(&subject_of(&self.subject), false).is_some());
         let (named_people, subject) = match first_request {
             Some(first) => (&first.named_people, &first.subject),
             None => (&self.named_people, &self.subject),
@@ -167,13 +180,14 @@ impl Origin {
             .filter(|segment| !named_people.iter().any(|id| unescape(segment) == *id));
         let subject = segments.collect::<Vec<_>>().join("/");
         // The form of a record can show that it is a thing, whatever the request's words are.
-        let may_have_things = evidence_for_owner(&subject, true)
+        let may_have_things = self
+            .evidence(&subject, true)
             .is_some_and(|evidence| evidence == Evidence::Things || tokenizer.rules().record_forms.are_known());
         if matches!(&*ids, [id] if ids == self.named_people && self.may_be_no_id(id, tokenizer)) && may_have_things {
             ids.push(OTHER_PEOPLE.to_owned());
         }
         let keys = tokenizer.keys();
-        let owner = match (&*ids, evidence_for_owner(&subject, !ids.is_empty())) {
+        let owner = match (&*ids, self.evidence(&subject, !ids.is_empty())) {
             _ if self.row_ids == Some(RowIds::Mixed) && (keys.version() == KeyVersion::Two || keys.stores_people()) => {
                 Some((String::new(), Evidence::MixedRows))
             }
@@ -182,8 +196,14 @@ impl Origin {
             {
                 Some((String::new(), Evidence::OtherTable))
             }
+            _ if self.source_kind == SourceKind::People => Some((String::new(), Evidence::ListOfPeople)),
+            _ if self.source_kind == SourceKind::Nobody => Some((String::new(), Evidence::Nobody)),
             // A patient's contacts have a table of their own.
-            ([_, ..], _) if keys.version() == KeyVersion::Two && asks_for_contacts(&subject, tokenizer.rules()) => {
+            ([_, ..], _)
+                if self.source_kind == SourceKind::Any
+                    && keys.version() == KeyVersion::Two
+                    && asks_for_contacts(&subject, tokenizer.rules()) =>
+            {
                 Some((String::new(), Evidence::OtherTable))
             }
             ([id], Some(evidence)) if id != OTHER_PEOPLE => Some((id.clone(), evidence)),

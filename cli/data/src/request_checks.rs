@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use http::Method;
 use serde::Deserialize;
 use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::json::Members;
 use symbolon_cli_common::output::printable;
+use symbolon_proxy::rules::AllowRule;
 use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{KeyVersion, RestoredValue, Rules, Tokenizer, ids_in_cell, is_integer_stand_in};
 
@@ -140,7 +142,29 @@ impl Session {
         refusals.into_values().next().map_or(Ok(()), Err)
     }
 
-    /// Fails if a request replaces a FHIR resource that was shown. Other APIs use PUT for partial changes too.
+    /// Fails for a PUT outside FHIR, unless the rules list the `path` that it goes to. Earlier releases accepted it.
+    pub(crate) fn check_put(&self, path: &str) -> Result<(), Error> {
+        let tokenizer = self.tokenizer.lock();
+        let covers = |entry: &String| {
+            let pattern = entry.parse::<AllowRule>();
+            pattern.is_ok_and(|pattern| pattern.covers(&Method::PUT, path, ""))
+        };
+        let rules = tokenizer.rules();
+        match tokenizer.keys().version() == KeyVersion::One
+            || rules.writes_fhir()
+            || rules.may_replace.iter().any(covers)
+        {
+            true => Ok(()),
+            false => Err(usage(format!(
+                "a PUT replaces a whole record, so it would delete the real dates and the fields that the rules remove; use PATCH, or \
+                 if this one loses nothing, the user can list its path at the top of the rules of {}, as in \
+                 may_replace = [\"/visits/*/status\"]",
+                self.rule_set()
+            ))),
+        }
+    }
+
+    /// Fails if a request replaces a FHIR resource that was shown.
     fn check_no_replacement(&self, origin: &Origin) -> Result<(), Error> {
         let tokenizer = self.tokenizer.lock();
         match origin.unsafe_fields.replaces_shown_record
@@ -212,11 +236,13 @@ impl Session {
         }
         if tokenizer.keys().version() == KeyVersion::Two {
             self.check_new_dates(origin, &tokenizer)?;
-            if let Some(list) = &origin.unsafe_fields.incomplete_list {
+            if let Some(name) = &origin.unsafe_fields.incomplete_member {
                 return Err(usage(format!(
-                    "this run has shown a list '{}' without some of its values, so this write could delete those or change another \
-                     item; add items one by one, or the user can give the removed fields a rule",
-                    printable(list)
+                    "this run has shown '{0}' without some of its values, so this write could delete those or change another item; \
+                     add or change single values, or if that loss is acceptable, the user can add may_replace = [\"{0}\"] at the \
+                     top of the rules of {1}",
+                    printable(name),
+                    self.rule_set()
                 )));
             }
             if origin.unsafe_fields.has_disguised_stand_in {

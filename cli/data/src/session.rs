@@ -20,6 +20,7 @@ use symbolon_wire::Code;
 
 use crate::people::{DECISION_LIFETIME, People};
 use crate::related_ids::Ids;
+use crate::replaced_members::may_update;
 use crate::rule_set::StoredKeys;
 use crate::{Finder, Origin, RuleSet, SharedStandIns, named_people};
 
@@ -206,6 +207,7 @@ impl Session {
         tool: &str,
         json: &str,
     ) -> Result<String, symbolon_tokenizer::Error> {
+        origin.unsafe_fields.may_update = may_update(tool);
         let restored = self.restore(origin, |issued| issued.restore_arguments(json))?;
         self.check_fields(origin, json)?;
         let arguments = Value::parse(&restored)?;

@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
 use regex::Regex;
+use symbolon_tokenizer::field_names::is_word_for_person;
 use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{Rules, field_words};
 
-use crate::named_people::{compile, may_have_statement};
+use crate::named_people::{compile, has_things, may_have_statement};
 
 /// The number of bytes before a date in which the name of its column is looked for.
 const LABEL_BYTES_MAX: usize = 96;
@@ -16,7 +17,9 @@ const LABEL_BYTES_MAX: usize = 96;
 const OPERATOR_WORDS: &str =
     "and between date datetime eq ge gt gte in le like lt lte ne not t timestamp timestamptz to to_date year z";
 /// The words at the end of a path that only looks for records.
-const SEARCH_WORDS: &str = "aggregate count filter find group list lookup scroll search";
+const SEARCH_WORDS: &str = "aggregate find lookup scroll search";
+/// The words that say so only after the name of some records. `/waiting/list` and `/blood/count` can store one.
+const AMBIGUOUS_WORDS: &str = "count filter group list";
 
 /// The dates that one request has.
 #[derive(Default)]
@@ -86,7 +89,7 @@ impl WrittenDates {
                 .chain([place.field])
         };
         // Placeholders have these years. A Unix time can begin with the same digits, but is longer.
-        let is_placeholder = ["0", "-1"].contains(&text)
+        let is_placeholder = ["0", "-1", "99991231235959"].contains(&text)
             || ["0000", "0001", "1800", "9999"]
                 .iter()
                 .any(|year| text.starts_with(year))
@@ -218,8 +221,15 @@ fn label_at_end_of(text: &str) -> Option<&str> {
 
 /// Returns whether a POST to a path such as `/visits/list` or `/visit/findMany` changes nothing.
 pub(crate) fn only_finds_records(path: &str) -> bool {
-    let words = field_words(path.trim_end_matches('/').rsplit('/').next().unwrap_or_default());
-    let is_search = |word: &String| SEARCH_WORDS.split(' ').any(|other| other == word);
+    let mut segments = path.trim_end_matches('/').rsplit('/');
+    let words = field_words(segments.next().unwrap_or_default());
+    let follows_records = segments
+        .next()
+        .is_some_and(|name| has_things(name) || is_word_for_person(name));
+    let is_search = |word: &String| {
+        let is_among = |words: &str| words.split(' ').any(|other| other == word);
+        is_among(SEARCH_WORDS) || is_among(AMBIGUOUS_WORDS) && (follows_records || words.len() > 1)
+    };
     let is_quantity = |word: &String| ["all", "by", "first", "many", "one", "unique"].contains(&word.as_str());
     words != ["group"] && words.first().is_some_and(is_search) && words.iter().skip(1).all(is_quantity)
 }
@@ -244,6 +254,8 @@ mod tests {
     #[test]
     fn only_some_paths_are_searches() {
         assert!(["/visits/_search", "/visit/findMany", "/visits/list/"].map(only_finds_records) == [true; 3]);
-        assert!(["/findOneAndUpdate", "/waiting-list", "/group", ""].map(only_finds_records) == [false; 4]);
+        assert!(
+            ["/findOneAndUpdate", "/waiting-list", "/waiting/list", "/group", ""].map(only_finds_records) == [false; 5]
+        );
     }
 }

@@ -14,11 +14,11 @@ use crate::named_people::{
     ASSIGNING_OPERATORS, PEOPLE_MAX, Reach, StoredValue, assignments, bound_values, has_parameters,
     has_syntax_of_storing, is_call, may_have_statement, resembles_storing, stored_values, with_bound_values,
 };
+use crate::replaced_members::find_incomplete_member;
 use crate::update_expressions::updated_attributes;
 use crate::write_conditions::{has_conditions, may_be_abbreviation, reach_of_mutation, widens_selection};
 use crate::write_scripts::{defines_variables, is_write_command, is_write_script, names_in};
 use crate::written_dates::{DatePlace, WrittenDates, date_in_parts, only_finds_records};
-use crate::written_lists::find_incomplete_list;
 use crate::written_notes::{NoteChecker, RecordOwners, WrittenNotes};
 use crate::written_paths::{
     NAME_BYTES_MAX, field_in_path, is_search, last_name_in, names_in_path, path_in_patch, without_form_prefix,
@@ -58,8 +58,10 @@ pub(crate) struct UnsafeFields {
     pub(crate) has_disguised_stand_in: bool,
     /// Whether the request replaces a whole record, of which the program has seen only a part.
     pub(crate) replaces_shown_record: bool,
-    /// A list that the request changes, although it was not shown whole.
-    pub(crate) incomplete_list: Option<String>,
+    /// Whether the request may change a record that exists.
+    pub(crate) may_update: bool,
+    /// A list or an object that the request replaces, although it was not shown whole.
+    pub(crate) incomplete_member: Option<String>,
     /// A field with hidden values that a patch copies to another one.
     pub(crate) copied_field: Option<String>,
     pub(crate) notes: WrittenNotes,
@@ -163,10 +165,10 @@ impl<'a> FieldChecker<'a> {
                 .member("resourceType")
                 .is_none_or(|name| name.as_text() == Some("Parameters"));
         self.found.replaces_shown_record |= replaces_shown_resource(&document);
-        if self.found.is_certain_write
-            && let Some(name) = find_incomplete_list(&document, self.tokenizer)
+        if self.found.may_update
+            && let Some(name) = find_incomplete_member(&document, self.tokenizer)
         {
-            self.found.incomplete_list = Some(name.to_owned());
+            self.found.incomplete_member = Some(name.to_owned());
         }
         self.check_member(field, &document, false);
         if let Some(field) = self

@@ -155,6 +155,9 @@ impl ToolDataFilter {
             .session
             .restore_arguments(&mut origin, tool, arguments)
             .map_err(|error| error.to_string())?;
+        self.session
+            .apply_source_of_tool(&mut origin, tool, &restored)
+            .map_err(|error| error.message.clone())?;
         let may_write = |rules: &Rules| rules.writes.iter().any(|pattern| matches_pattern(pattern, tool));
         if declares_writes == Some(true)
             && restored != arguments

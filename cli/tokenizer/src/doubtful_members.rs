@@ -146,7 +146,10 @@ impl Planner<'_> {
         let is_ward = || {
             let is_type = |(name, _): &&(String, Value)| name == "type" || name == "__typename";
             let mut types = members.iter().filter(is_type).filter_map(|(_, value)| value.as_text());
-            place.is_among_wards || types.any(is_word_for_ward) || self.is_request(Evidence::Staff)
+            place.is_among_wards
+                || types.any(is_word_for_ward)
+                || self.is_request(Evidence::Staff)
+                || self.is_request(Evidence::Nobody)
         };
         fields.has_id
             && place.person.is_none()

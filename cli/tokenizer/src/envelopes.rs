@@ -409,6 +409,9 @@ impl Planner<'_> {
             AUTHORS.contains(&&*normalize(place.name))
         };
         let is_institution = || INSTITUTIONS.contains(&&*normalize(place.name));
+        // The records inside a ward, under any name, may be its patients.
+        let is_stated = self.is_request(Evidence::Nobody)
+            && (self.path.depth() == 0 || self.path.depth() == 1 && is_wrapper(place.name));
         self.keys.version() == KeyVersion::Two
             && fields.has_only_plain_id()
             && !fields.has_birthday
@@ -417,6 +420,7 @@ impl Planner<'_> {
                 || place.is_beside_people && (is_institution() || is_listed_thing() || is_author())
                 || is_beside_person()
                 || is_listed_staff()
+                || is_stated
                 || is_position())
     }
 

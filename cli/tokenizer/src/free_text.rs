@@ -13,8 +13,10 @@ use crate::field_names::personal_kind;
 use crate::json::is_number;
 use crate::keys::{KeyVersion, Person, PersonToken, is_integer_stand_in};
 use crate::known_values::{AMBIGUOUS_ID, KnownValues};
+use crate::note_dates::{NoteDate, find_note_dates};
 use crate::notices::NoticeKind;
 use crate::numbers::{digit_groups, digits_of, without_country_code};
+use crate::ordinary_words::may_be_negation;
 use crate::patterns::{could_be_amount, find_labelled_names, find_patterns, is_number_of_thing};
 use crate::related_people::RelatedPerson;
 use crate::rules::{Kind, PersonForm};
@@ -161,6 +163,12 @@ impl StandInWriter<'_> {
             );
             findings
         });
+        if findings
+            .iter()
+            .any(|finding| may_be_negation(&text, finding.range.clone()))
+        {
+            return Err(NoticeKind::PossibleNegation);
+        }
         let shown = self.replace_findings(&text, findings)?;
         if moves_dates && person.is_some() && self.tokenizer.serves_prompts {
             self.tokenizer.moved_dates.remember(&shown);
@@ -461,12 +469,42 @@ impl StandInWriter<'_> {
             Some(Finding::new(range, replacement))
         });
         let mut dates: Vec<Finding> = dates.collect();
-        // The order of its day and its month is unknown, so such a date cannot be moved.
-        let stamps = find_time_stamps(text)
-            .filter(|_| version == KeyVersion::Two)
-            .take(REPLACEMENTS_MAX + 1);
-        dates.extend(stamps.map(|range| Finding::new(range, Replacement::StandIn(REMOVED.into()))));
+        if version == KeyVersion::Two {
+            dates.extend(self.find_other_dates(text, findings, person, kind));
+        }
         findings.extend(dates);
+    }
+
+    /// Returns the dates in other formats than ISO's that are not among the `findings`. They are moved and written in that
+    /// format, so that a write which repeats one is recognized, or else removed.
+    fn find_other_dates(&self, text: &str, findings: &[Finding], person: &Person, kind: Kind) -> Vec<Finding> {
+        let mut dates = find_note_dates(text, &self.tokenizer.rules, REPLACEMENTS_MAX + 1);
+        let starts: HashSet<usize> = dates.iter().map(|date| date.range.start).collect();
+        // With a short year, the order of the numbers is unknown.
+        let stamps = find_time_stamps(text).filter(|range| !starts.contains(&range.start));
+        dates.extend(
+            stamps
+                .take(REPLACEMENTS_MAX + 1)
+                .map(|range| NoteDate { range, day: None }),
+        );
+        // The birthday has a token. A search that has reached the limit must still exceed it.
+        if !dates.is_empty() && dates.len() <= REPLACEMENTS_MAX {
+            let known: HashSet<_> = findings.iter().map(|finding| &finding.range).collect();
+            dates.retain(|date| !known.contains(&date.range));
+        }
+        let replace = |date: NoteDate| {
+            let day = date.day.filter(|_| kind == Kind::Text);
+            let moved = day.and_then(|day| {
+                Shift::Earlier
+                    .apply_to_text(&day.to_string(), None, person, KeyVersion::Two)
+                    .ok()
+            });
+            Finding::new(
+                date.range,
+                Replacement::StandIn(moved.as_deref().unwrap_or(REMOVED).into()),
+            )
+        };
+        dates.into_iter().map(replace).collect()
     }
 
     /// Adds the patterns, the echoes, and the finder's names, which are attributed to `person`.

@@ -58,6 +58,8 @@ pub enum Evidence {
     People,
     /// The request has asked for doctors or nurses, so that the id means nothing.
     Staff,
+    /// The rules state that the request returns neither people nor their things, so that the id means nothing.
+    Nobody,
     /// The request has SQL whose `id` may be that of another table, so that the id means nothing.
     OtherTable,
     /// The request has SQL whose rows have the columns of two people, so that the id means nothing.

@@ -27,6 +27,7 @@ mod flattened_columns;
 mod free_text;
 mod groups;
 mod implied_owners;
+mod incomplete_members;
 pub mod json;
 mod keyed_records;
 mod keys;
@@ -38,6 +39,7 @@ mod moved_dates;
 mod name_matches;
 mod name_owners;
 mod nearby_values;
+mod note_dates;
 mod notices;
 mod numbers;
 mod ordinary_words;
@@ -62,7 +64,6 @@ mod reveal;
 mod rows;
 mod rules;
 mod scalars;
-mod shown_lists;
 mod spread_names;
 mod stand_ins;
 mod text;
@@ -82,6 +83,7 @@ pub use escapes::unescape;
 pub use fhir::{FHIR_RULES, RELEASED_FHIR_RULES};
 pub use field_words::field_words;
 pub use implied_owners::{Evidence, ImpliedOwner};
+pub use incomplete_members::Loss;
 pub use keys::{
     KeyVersion, Keys, Person, PersonToken, find_tokens, in_original_case, is_integer_stand_in, is_name_token,
     with_plain_hyphens, with_usual_prefixes,
@@ -96,8 +98,7 @@ pub use reader::{Format, Record, RecordReader};
 pub use record_forms::{FieldList, RecordForms, SampledForms};
 pub use restore::IssuedStandIns;
 pub use reveal::{RevealedFile, TokenizedFile};
-pub use rules::{Rule, Rules, WrittenDate};
-pub use shown_lists::ListLoss;
+pub use rules::{Parameter, Rule, Rules, Source, SourceKind, Sources, StatedRequest, WrittenDate};
 pub use tokenizer::{FormCounts, Lookups, Outcome, StandIn, StandInKind, Tokenizer};
 
 /// The query parameter that repeats the token of a link.

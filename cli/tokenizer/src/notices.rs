@@ -29,6 +29,8 @@ pub enum NoticeKind {
     TooManyReplacements,
     /// The value is free text in a server-sent event, and may continue in the next one.
     PossiblePiece,
+    /// The value is free text with a word that can be its person's name or a negation.
+    PossibleNegation,
     /// The value is a date that may be a placeholder, which would reveal how far its person's dates are moved.
     Placeholder,
     /// The value is a birthday in UTC whose local day may be the next one, which cannot be seen without its time.
@@ -107,6 +109,7 @@ impl NoticeKind {
             Self::DoubtfulMember => "removed members that may describe an erased or denied person",
             Self::TooLong => "removed text with more than 8 MiB, or more than 200,000 values to replace",
             Self::TooManyReplacements => "removed the texts beyond 200,000 replacements in one JSON document",
+            Self::PossibleNegation => "removed free text with a word that can be its person's name or mean \"not\"",
             Self::PossiblePiece => {
                 "removed free text from events, because a name may be divided between two; if each event has whole texts, \
                  add whole_events = true at the top of the rules to show"

@@ -184,6 +184,23 @@ pub(crate) fn is_negation(text: &str, range: Range<usize>) -> bool {
     is_negation && !follows_title
 }
 
+/// Returns whether the name at `range` begins a sentence such as "Sin alergia", in which it can be a surname or a negation.
+pub(crate) fn may_be_negation(text: &str, range: Range<usize>) -> bool {
+    let word = &text[range.clone()];
+    let is_listed = || NEGATIONS.contains(&&*word.to_lowercase());
+    let begins_sentence = || {
+        let before = text[..range.start].trim_end_matches(' ');
+        let last_word = before.trim_end_matches('.').rsplit(' ').next().unwrap_or_default();
+        // In capitals, nothing sets a name apart.
+        !word.contains(char::is_lowercase)
+            || !before.ends_with(char::is_alphabetic) && !["Mr", "Mrs", "Ms", "Dr", "Sr", "Sra"].contains(&last_word)
+    };
+    let has_next_word = text[range.end..]
+        .strip_prefix([' ', '-'])
+        .is_some_and(|rest| rest.starts_with(char::is_alphabetic));
+    word.len() <= "không".len() && has_next_word && is_listed() && begins_sentence()
+}
+
 /// Returns whether a folded `name` has more than initials, titles and numbers, and than what programs make of two missing parts, as in `NA NA`.
 pub(crate) fn has_word_of_name(name: &str) -> bool {
     let is_marker = |word: &str| {

@@ -291,10 +291,11 @@ impl Planner<'_> {
         may_be_part: bool,
     ) -> FormVerdict {
         let forms = &self.rules.record_forms;
-        let request = self
-            .requested_people
-            .as_ref()
-            .filter(|_| !self.is_request(Evidence::Staff) && !self.is_request(Evidence::SeparateQueries));
+        let request = self.requested_people.as_ref().filter(|_| {
+            ![Evidence::Staff, Evidence::Nobody, Evidence::SeparateQueries]
+                .into_iter()
+                .any(|evidence| self.is_request(evidence))
+        });
         let owner = owner.or(request).cloned();
         let (owner_id, evidence) = owner.map(|owner| (owner.id, owner.evidence)).unzip();
         let owner_id = owner_id.filter(|id| !id.is_empty());

@@ -170,7 +170,7 @@ impl<'a> StandInWriter<'a> {
                 false => self.render(part)?,
             };
             if let Some(name) = name.printable().filter(|_| self.tokenizer.serves_prompts) {
-                self.tokenizer.shown_lists.remember(name, part, value.as_ref());
+                self.tokenizer.incomplete_members.remember(name, part, value.as_ref());
             }
             if matches!(part, Part::Doubtful(inner) if inner.is_withheld(self.people)) {
                 self.note_removal(NoticeKind::DoubtfulMember, name.printable().unwrap_or("(unnamed)"));

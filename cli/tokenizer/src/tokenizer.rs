@@ -14,6 +14,7 @@ use crate::envelopes::Failure;
 use crate::fhir::VERSION_ELEMENTS;
 use crate::field_words::field_words;
 use crate::implied_owners::{Evidence, ImpliedOwner};
+use crate::incomplete_members::{IncompleteMembers, Loss};
 use crate::json::Value;
 use crate::keys::{KeyVersion, Keys, Person, PersonToken};
 use crate::known_values::KnownValues;
@@ -32,7 +33,6 @@ use crate::recent::Recent;
 use crate::related_people::has_relatives;
 use crate::rows::TablePlan;
 use crate::rules::{Kind, PersonForm, Rules};
-use crate::shown_lists::{ListLoss, ShownLists};
 use crate::stand_ins::{MissingKey, StandInWriter};
 use crate::value_classes::{ValueClass, name_checksum};
 
@@ -154,7 +154,7 @@ pub struct Tokenizer {
     pub(crate) echoes: Echoes,
     pub(crate) moved_dates: MovedDates,
     pub(crate) shown_dates: ShownDates,
-    pub(crate) shown_lists: ShownLists,
+    pub(crate) incomplete_members: IncompleteMembers,
     /// The people whom the earlier texts of the current prompt have named.
     pub(crate) earlier_names: EarlierNames,
     pub(crate) shown_numbers: Recent<String, ()>,
@@ -189,7 +189,7 @@ impl Tokenizer {
             echoes: Echoes::default(),
             moved_dates: MovedDates::new(),
             shown_dates: ShownDates::new(),
-            shown_lists: ShownLists::new(),
+            incomplete_members: IncompleteMembers::new(),
             earlier_names: EarlierNames::default(),
             notices: Notices::new(serves_prompts),
             table: TablePlan::default(),
@@ -288,9 +288,9 @@ impl Tokenizer {
         shown
     }
 
-    /// Returns the greatest loss of any list that this run has shown in a member of this `name`.
-    pub fn loss_of_list(&self, name: &str) -> Option<ListLoss> {
-        self.shown_lists.loss_of(name)
+    /// Returns the greatest loss of any list or object that this run has shown in a member of this `name`.
+    pub fn loss_of_member(&self, name: &str) -> Option<Loss> {
+        self.incomplete_members.loss_of(name)
     }
 
     /// Returns whether `digits` are those of a stand-in that this run has shown.
@@ -368,6 +368,7 @@ impl Tokenizer {
                     Evidence::ListOfPeople
                         | Evidence::People
                         | Evidence::Staff
+                        | Evidence::Nobody
                         | Evidence::OtherTable
                         | Evidence::MixedRows
                         | Evidence::SeparateQueries

@@ -20,6 +20,7 @@ mod kinds;
 mod known_values;
 mod maps_and_members;
 mod nearby_values;
+mod note_dates;
 mod notes;
 mod other_owners;
 mod owners;

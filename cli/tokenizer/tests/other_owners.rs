@@ -50,7 +50,11 @@ fn a_name_takes_no_negation_and_no_part_of_a_thai_word() {
         ("ไม้ ใจดี", "ไม่แพ้ยา", "ไม่แพ้ยา"),
         ("ต้น ใจดี", "คุณต้นมา", "คุณ_มา"),
         ("Lan Khổng", "không dị ứng, bà Khổng đến", "không dị ứng, bà _ đến"),
-        ("Ana Sin", "Sin vino sin alergia", "_ vino sin alergia"),
+        (
+            "Ana Sin",
+            "la señora Sin vino sin alergia",
+            "la señora _ vino sin alergia",
+        ),
         ("안 지우", "약 안 먹음, 안 교수 내원", "약 안 먹음, _ 교수 내원"),
         ("Ana Non", "non-smoker", "non-smoker"),
     ] {
@@ -118,5 +122,20 @@ fn the_second_line_of_a_value_is_no_footer_and_more_times_are_read() {
     for time in [" 12:00:00 a.m.", " 0.00.00"] {
         let shown = new_run("id=person; day=date", false).json(&json!({"id": 7, "day": format!("2026-03-01{time}")}));
         assert!(shown["day"].as_str().unwrap().ends_with(time));
+    }
+}
+
+#[test]
+fn a_note_is_removed_if_a_word_can_be_its_surname_or_a_negation() {
+    let mut run = new_run("id=person; name=name; note=text", false);
+    for (note, expected) in [
+        ("Sin alergia a penicilina", None),
+        ("Estable. Sin fiebre", None),
+        ("PACIENTE SIN ALERGIA", None),
+        ("Ana Sin vino", Some("_ vino")),
+        ("Mrs. Sin came. Sin, 54", Some("Mrs. _ came. _, 54")),
+    ] {
+        let shown = run.json(&json!({"id": 7, "name": "Ana Sin", "note": note}));
+        assert_eq!(shown["note"].as_str().map(blank).as_deref(), expected, "{note}");
     }
 }

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use serde::Deserialize;
 
-use super::{Kind, Rule, Rules};
+use super::{Kind, Rule, Rules, SourceKind, Sources};
 use crate::record_forms::{FieldList, RecordForms};
 
 #[derive(Deserialize)]
@@ -20,6 +20,8 @@ struct RulesFile {
     #[serde(default)]
     new_dates: Vec<String>,
     #[serde(default)]
+    may_replace: Vec<String>,
+    #[serde(default)]
     finder: bool,
     #[serde(default)]
     keep_positions: bool,
@@ -30,6 +32,8 @@ struct RulesFile {
     #[serde(default)]
     other_records: Vec<Vec<String>>,
     standard: Option<Standard>,
+    #[serde(default)]
+    sources: BTreeMap<String, SourceKind>,
     fields: BTreeMap<String, FieldEntry>,
 }
 
@@ -59,6 +63,8 @@ impl Rules {
             plain: file.plain,
             writes: file.writes,
             new_dates: file.new_dates,
+            may_replace: file.may_replace,
+            sources: Sources::parse(file.sources)?,
             needs_finder: file.finder,
             keeps_positions: file.keep_positions,
             has_whole_events: file.whole_events,
@@ -109,12 +115,17 @@ impl Rules {
         let mut text = format!(
             "# Requests that may pass in addition to GET and HEAD, such as \"POST /patient/*/notes\".\nallow = {}\n\
              # MCP tools whose results have no personal data, such as \"list_*\".\nplain = {}\n\
-             # Whether free text needs --finder.\nfinder = {}\n{}\n[fields]\n",
+             # Whether free text needs --finder.\nfinder = {}\n{}{}{}\n[fields]\n",
             toml::Value::from(self.allow.clone()),
             toml::Value::from(self.plain.clone()),
             self.needs_finder,
             match self.is_fhir {
                 true => "# An element of FHIR R4 without a rule below gets that of its type.\nstandard = \"fhir\"\n",
+                false => "",
+            },
+            self.sources.to_toml(),
+            match self.is_fhir {
+                true => "",
                 false => "\n# A field without a rule is removed.",
             }
         );
@@ -136,7 +147,11 @@ impl Rules {
         if self.keeps_positions {
             text.insert_str(0, "keep_positions = true\n");
         }
-        for (setting, names) in [("new_dates", &self.new_dates), ("writes", &self.writes)] {
+        for (setting, names) in [
+            ("may_replace", &self.may_replace),
+            ("new_dates", &self.new_dates),
+            ("writes", &self.writes),
+        ] {
             if !names.is_empty() {
                 text.insert_str(0, &format!("{setting} = {}\n", toml::Value::from(names.clone())));
             }

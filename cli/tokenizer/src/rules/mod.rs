@@ -2,6 +2,7 @@
 
 mod file;
 mod new_dates;
+mod sources;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use crate::person_fields::{is_general_key, is_named_id};
 use crate::record_forms::RecordForms;
 
 pub use new_dates::WrittenDate;
+pub use sources::{Parameter, Source, SourceKind, Sources, StatedRequest};
 
 /// What becomes of a field's values. The manual describes each kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -203,6 +205,10 @@ pub struct Rules {
     pub writes: Vec<String>,
     /// The fields in which a write may have a date other than today's.
     pub new_dates: Vec<String>,
+    /// The patterns of paths to which a PUT may go, and the members that a write may replace although they were shown in part.
+    pub may_replace: Vec<String>,
+    /// What each path and tool returns.
+    pub sources: Sources,
     /// Whether the rules may be used only with a program that finds names in text.
     pub needs_finder: bool,
     /// Whether a record that a response's list loses leaves an empty object, so that the page keeps its length.
@@ -317,6 +323,12 @@ impl Rules {
             kind,
             Some(Kind::IntegerId | Kind::OtherPerson | Kind::Person(PersonForm::Integer))
         )
+    }
+
+    /// Returns whether a rule has this date `format`, with a year of any length.
+    pub(crate) fn state_date_format(&self, format: &str) -> bool {
+        let mut formats = self.iter().filter_map(|rule| rule.date_format.as_deref());
+        formats.any(|stated| stated.trim_end_matches('Y') == format.trim_end_matches('Y'))
     }
 
     /// Returns whether the rules move both birthdays and other dates.

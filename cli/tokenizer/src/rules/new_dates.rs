@@ -12,6 +12,7 @@ use time::{Date, Duration, OffsetDateTime};
 
 use super::{Kind, Rules, normalize};
 use crate::dates::{Shift, day_of, ticks_per_day};
+use crate::note_dates::dates_with_month_names;
 
 /// The entry of `new_dates` that stands for all fields.
 const ALL_FIELDS: &str = "*";
@@ -67,7 +68,8 @@ impl Rules {
                 is_today: false,
             }];
         }
-        let mut dates: Vec<WrittenDate> = dates_with_month_names(text).collect();
+        let named_dates = dates_with_month_names(text).filter_map(|date| WrittenDate::new(date.range.start, date.day));
+        let mut dates: Vec<WrittenDate> = named_dates.collect();
         dates.extend(
             NUMBERS
                 .find_iter(text)
@@ -126,28 +128,6 @@ impl Rules {
         let mut shifts = [Shift::Birthday, Shift::Earlier].into_iter();
         self.writes_fhir() || shifts.any(|shift| self.have_kind(Kind::Date(shift)))
     }
-}
-
-/// Returns the dates such as `March 1st, 2026` and `01MAR2026`.
-fn dates_with_month_names(text: &str) -> impl Iterator<Item = WrittenDate> {
-    static DATE: LazyLock<Regex> = LazyLock::new(|| {
-        let (month, day) = (
-            r"(jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]{0,6}\.?",
-            r"(\d\d?)(?:st|nd|rd|th|\.)?",
-        );
-        crate::compile(&format!(
-            r"(?i-u)(?:{day}[ /-]?(?:of )?{month},?[ /-]?|\b{month} {day},? )(\d{{4}}|\d\d\b)"
-        ))
-    });
-    DATE.captures_iter(text).filter_map(|parts| {
-        let (day, month) = (parts.get(1).or(parts.get(4))?, parts.get(2).or(parts.get(3))?);
-        // In `May 5, 20 mg`, the last number is no year.
-        let year = parts
-            .get(5)
-            .filter(|year| year.len() == "YYYY".len() || !parts[0].contains(' '))?;
-        let date = format!("{} {} {}", day.as_str(), month.as_str(), year.as_str());
-        WrittenDate::new(parts.get(0)?.start(), day_of(&date, Some("DD MMM YY"))?)
-    })
 }
 
 /// Returns the format that an `integer` in a field for dates most likely has.

@@ -1,4 +1,4 @@
-//! Remembers the lists that were not shown whole. A write that relies on what it has seen of one would destroy the rest.
+//! Remembers the lists and objects that were not shown whole. A write that relies on what it has seen of one would destroy the rest.
 
 use crate::document::Part;
 use crate::envelopes::is_wrapper;
@@ -8,40 +8,45 @@ use crate::recent::Recent;
 /// The number of names that are remembered.
 const NAMES_MAX: usize = 10_000;
 
-/// What a list has lost.
+/// What a list or an object has lost.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum ListLoss {
-    /// Some values inside its items, which have kept their positions.
+pub enum Loss {
+    /// Some members of an object. A write that merges objects leaves them alone.
+    Members,
+    /// Some values inside the items of a list, which have kept their positions.
     Values,
     /// Some items, so that the others have moved.
     Items,
 }
 
-/// The greatest loss of any list with each name.
-pub(crate) struct ShownLists(Recent<String, ListLoss>);
+/// The greatest loss of any member with each name.
+pub(crate) struct IncompleteMembers(Recent<String, Loss>);
 
-impl ShownLists {
+impl IncompleteMembers {
     pub(crate) fn new() -> Self {
         Self(Recent::new(NAMES_MAX))
     }
 
-    /// Notes what the member `name` has lost, if its `part` is a list. It is shown as `value`.
+    /// Notes what the member `name` has lost, if its `part` is a list or an object. It is shown as `value`.
     pub(crate) fn remember(&mut self, name: &str, part: &Part, value: Option<&Value>) {
         let loss = match (part, value) {
-            (Part::Required(part, _), _) => return self.remember(name, part, value),
-            (Part::Array { items, .. }, Some(Value::Array(values))) if values.len() < items.len() => ListLoss::Items,
-            (Part::Array { items, .. }, Some(Value::Array(values))) if items.iter().zip(values).any(has_lost_value) => {
-                ListLoss::Values
+            (Part::Required(part, _) | Part::Record(_, part) | Part::Doubtful(part), _) => {
+                return self.remember(name, part, value);
             }
+            (Part::Array { items, .. }, Some(Value::Array(values))) if values.len() < items.len() => Loss::Items,
+            (Part::Array { items, .. }, Some(Value::Array(values))) if items.iter().zip(values).any(has_lost_value) => {
+                Loss::Values
+            }
+            (Part::Object(_), Some(Value::Object(_))) if has_removed_value(part) => Loss::Members,
             _ => return,
         };
-        // Such a list has the records of a page, and is no field.
+        // Such a member has the records of a page, and is no field.
         if self.loss_of(name) < Some(loss) && !is_wrapper(name) {
             self.0.insert(name.to_owned(), loss, 1);
         }
     }
 
-    pub(crate) fn loss_of(&self, name: &str) -> Option<ListLoss> {
+    pub(crate) fn loss_of(&self, name: &str) -> Option<Loss> {
         self.0.get(name).copied()
     }
 }

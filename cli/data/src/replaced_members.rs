@@ -1,0 +1,101 @@
+//! Finds the writes that replace or clear a list or an object which the program has not seen whole.
+
+use symbolon_tokenizer::json::Value;
+use symbolon_tokenizer::{Loss, Tokenizer, field_words, find_tokens};
+
+use crate::write_conditions::has_conditions;
+use crate::written_paths::last_name_in;
+
+/// The words with which the name of a tool says that it leaves the existing records alone.
+const CREATING_WORDS: [&str; 7] = ["add", "append", "book", "create", "insert", "new", "register"];
+/// The words that say the opposite.
+const UPDATING_WORDS: [&str; 9] = [
+    "edit", "modify", "patch", "put", "replace", "save", "set", "update", "upsert",
+];
+
+/// Returns whether a POST to a path, or the call of a tool, may change a record that exists.
+pub(crate) fn may_update(subject: &str) -> bool {
+    let last_segment = subject.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
+    let has_word = |words: &[&str]| field_words(last_segment).iter().any(|word| words.contains(&&**word));
+    has_word(&UPDATING_WORDS)
+        || match subject.starts_with('/') {
+            true => last_segment.starts_with(char::is_numeric) || find_tokens(last_segment).next().is_some(),
+            false => !has_word(&CREATING_WORDS),
+        }
+}
+
+/// Returns the name of a list or an object that was not shown whole, if the `body` of an update replaces or clears it or one
+/// of its items, or selects an item by a position that has moved.
+pub(crate) fn find_incomplete_member<'v>(body: &'v Value, tokenizer: &Tokenizer) -> Option<&'v str> {
+    let members = match body {
+        Value::Array(items) => return items.iter().find_map(|item| find_incomplete_member(item, tokenizer)),
+        Value::Object(members) => members,
+        _ => return None,
+    };
+    let (operation, new_value) = (body.member("op").and_then(Value::as_text), body.member("value"));
+    let is_incomplete = |name: &&str| loss_of(name, tokenizer).is_some();
+    let is_incomplete_list = |name: &str| loss_of(name, tokenizer) > Some(Loss::Members);
+    let member_in = |path: &'v str| {
+        let last_segment = path.rsplit('/').next().unwrap_or_default();
+        let is_item = last_segment == "-" || last_segment.parse::<usize>().is_ok();
+        let is_replaced = match new_value {
+            _ if operation == Some("test") => false,
+            Some(Value::Object(_) | Value::Null) if is_item => operation == Some("replace"),
+            Some(Value::Array(_)) => true,
+            _ => operation.is_some() && !is_item,
+        };
+        shortened_list_in(path, tokenizer)
+            .or(Some(last_name_in(path)).filter(|name| is_replaced && is_incomplete(name)))
+    };
+    let mut stored_members = members.iter().filter(|(name, _)| !has_conditions(name));
+    stored_members.find_map(|(name, value)| match (name.as_str(), value) {
+        // A FHIRPath Patch has its path in a `valueString`.
+        ("from" | "path" | "valueString", Value::Scalar(path)) => member_in(path.as_str()),
+        // These operators of MongoDB do not merge.
+        ("$set" | "$unset", Value::Object(fields)) => fields.iter().find_map(|(path, value)| {
+            let name = Some(last_name_in(path)).filter(is_incomplete);
+            name.or(shortened_list_in(path, tokenizer))
+                .or_else(|| find_incomplete_member(value, tokenizer))
+        }),
+        (name, Value::Array(_)) if is_incomplete_list(name) => Some(name),
+        (name, Value::Null) if is_incomplete(&name) => Some(name),
+        _ => find_incomplete_member(value, tokenizer),
+    })
+}
+
+/// Returns what a member of this `name` has lost, unless the rules let a write replace it anyway.
+fn loss_of(name: &str, tokenizer: &Tokenizer) -> Option<Loss> {
+    let may_be_replaced = tokenizer.rules().may_replace.iter().any(|entry| entry == name);
+    tokenizer.loss_of_member(name).filter(|_| !may_be_replaced)
+}
+
+/// Returns the `address` of `/address/0` or `Patient.address[0]`, if such a list has lost items.
+fn shortened_list_in<'p>(path: &'p str, tokenizer: &Tokenizer) -> Option<&'p str> {
+    let names = || path.split(['/', '.', '[', ']']);
+    let mut pairs = names().zip(names().skip(1));
+    let is_shortened = |(name, position): &(&str, &str)| {
+        position.parse::<usize>().is_ok() && loss_of(name, tokenizer) == Some(Loss::Items)
+    };
+    pairs.find(is_shortened).map(|(name, _)| name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_some_posts_and_tools_create_a_record() {
+        assert!(
+            [
+                "/patients/7",
+                "/patients/update/",
+                "update_chart",
+                "chart",
+                "add_or_update"
+            ]
+            .map(may_update)
+                == [true; 5]
+        );
+        assert!(["/patients", "/patients/7/visits", "/v1", "create_patient"].map(may_update) == [false; 4]);
+    }
+}

@@ -1,0 +1,48 @@
+//! The dates that people write into notes move with their person's others.
+
+use serde_json::json;
+use symbolon_tokenizer::KeyVersion;
+
+use crate::{Run, blank, rules};
+
+#[test]
+fn a_date_in_a_note_moves_in_any_usual_format_or_is_removed() {
+    for (format, note, expected) in [
+        (
+            "",
+            "seen March 4th, 2026, 4 Mar. 2026 and 04MAR2026",
+            "seen DAY, DAY and DAY",
+        ),
+        ("", "4.3.2026, 2026/03/04 10:30, 2026年3月4日", "DAY, DAY 10:30, DAY"),
+        ("", "on 03/04/2026.", "on [removed]."),
+        ("MM/DD/YYYY", "on 03/04/2026 - 3/4/2026", "on DAY - DAY"),
+        ("DD/MM/YY", "on 04/03/2026", "on DAY"),
+        (
+            "",
+            "1-4 March 2026, March 1 to March 4, 2026",
+            "1-[removed], March 1 to [removed]",
+        ),
+        ("", "scan_04.03.2026.pdf", "scan_[removed].pdf"),
+        ("", "born May 15, 1980", "born _"),
+        (
+            "",
+            "10/20/2000 mg, 1.4.3.2026, K 4.4 March 2026, 2 decades 2026, 3/4/26",
+            "",
+        ),
+    ] {
+        let mut run = Run::with_keys(
+            rules(&format!(
+                "id=person; name=name; dob=birthday; day=date {format}; note=text"
+            )),
+            false,
+            KeyVersion::Two,
+        );
+        let record = json!({"id": 7, "name": "Ann May", "dob": "1980-05-15", "day": "2026-03-04", "note": note});
+        let shown = run.json(&record);
+        let expected = if expected.is_empty() { note } else { expected };
+        assert_eq!(
+            blank(shown["note"].as_str().unwrap()),
+            expected.replace("DAY", shown["day"].as_str().unwrap())
+        );
+    }
+}
