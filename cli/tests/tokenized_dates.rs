@@ -283,7 +283,8 @@ async fn a_write_replaces_nothing_that_was_shown_in_part_unless_the_rules_permit
     list_new_dates(&world, r#"[]\nmay_replace = ["/patients/*/code", "tags"]"#);
     let (api, agent) = start_writer(&world);
     let item = json!({"code": "A", "hidden": "B"});
-    let patient = json!({"id": 7, "name": "Smith", "drugs": [item], "tags": [item], "home": item});
+    let patient =
+        json!({"id": 7, "name": "Smith", "drugs": [item], "tags": [item], "home": item, "secrets": [{"hidden": 1}]});
     api.respond(JSON_HEAD, patient.to_string().as_bytes());
     agent.expect("$clinic/patients/7", ["200", "drugs"]);
     let patch = |operation: &str, path: &str, value: Value| json!([{"op": operation, "path": path, "value": value}]);
@@ -318,7 +319,22 @@ async fn a_write_replaces_nothing_that_was_shown_in_part_unless_the_rules_permit
             patch("add", "/drugs/-", json!({"code": "C"})),
             false,
         ),
-        ("POST $clinic/patients/7", json!({"drugs": []}), true),
+        ("PATCH $clinic/patients/7", json!({"drugs": {"set": []}}), true),
+        ("PATCH $clinic/patients/7", json!({"secrets": [{"code": "C"}]}), true),
+        ("PATCH $clinic/patients/7", patch("replace", "", json!({})), true),
+        ("PATCH $clinic/patients/7/drugs", json!([]), true),
+        ("POST $clinic/replaceOne", json!({"code": "C"}), true),
+        (
+            "POST $clinic/batch",
+            json!([{"method": "PUT", "url": "/patients/7"}]),
+            true,
+        ),
+        (
+            "POST $clinic/batch",
+            json!([{"method": "PUT", "url": "/patients/7/code"}]),
+            false,
+        ),
+        ("POST $clinic/patients/P7", json!({"drugs": []}), true),
         (
             "POST $clinic/updateOne",
             json!({"update": {"$set": {"home": {"code": "C"}}}}),

@@ -17,6 +17,9 @@ writes = ["aendere"]
 "/akten" = "people"
 "/akten/{person}/besuche" = "things"
 "/besuche?wer={person}&seite" = "things"
+"/labor?wer={person}" = "things"
+"/labor" = "things"
+"/akten/{person}" = "people"
 "/suche?wer={person}" = "things"
 "/aerzte" = "nobody"
 "hole?wer={person}" = "things"
@@ -61,6 +64,16 @@ async fn the_rules_say_whose_records_a_path_returns_and_any_other_is_refused() {
     }
     api.respond(JSON_HEAD, br#"[{"id":7,"name":"House","code":"E11"}]"#);
     agent.expect("$clinic/aerzte", ["200", "E11"]);
+    api.respond(
+        JSON_HEAD,
+        br#"{"liste":[{"id":7,"code":"E11","items":[{"id":7,"code":"B20"}]}]}"#,
+    );
+    let shown = agent.curl("$clinic/Aerzte");
+    assert!(shown.contains("E11") && !shown.contains("B20"), "{shown}");
+    api.respond(JSON_HEAD, br#"{"code":"E11"}"#);
+    for request in ["akten/7.json", "%61kten/7", "labor?wer=7\\&seite=2"] {
+        agent.expect(&format!("$clinic/{request}"), ["403", "erased"]);
+    }
 
     api.take_requests();
     for request in [

@@ -16,7 +16,7 @@ use symbolon_wire::Code;
 use crate::Origin;
 use crate::api_response::ResponseTokenizer;
 use crate::fhir_patches::selects_by_token;
-use crate::replaced_members::may_update;
+use crate::replaced_members::{is_unlisted_replacement, may_update};
 use crate::stated_sources::{parameters_in_form, parameters_in_json};
 use crate::{Session, SharedStandIns, named_people};
 
@@ -148,9 +148,10 @@ impl ApiFilter {
         let path = if is_own_path_enough { &origin.path } else { uri.path() };
         self.check_allowed(&head.method, path, &parameters)
             .map_err(|reason| refusal(StatusCode::FORBIDDEN, reason))?;
-        if head.method == Method::PUT {
-            self.session.check_put(path).map_err(forbidden)?;
-        }
+        let is_put = head.method == Method::PUT;
+        origin.unsafe_fields.has_unlisted_replacement |= self
+            .session
+            .with_rules(|rules| is_unlisted_replacement(path, is_put, rules));
         if !body.is_empty() && !origin.may_write && !is_json(&media_type(&head.headers)) {
             return Err(refusal(
                 StatusCode::BAD_REQUEST,

@@ -1,10 +1,12 @@
-//! Finds the writes that replace or clear a list or an object which the program has not seen whole.
+//! Finds the writes that replace or clear a record, a list or an object which the program has not seen whole.
 
+use http::Method;
+use symbolon_proxy::rules::AllowRule;
 use symbolon_tokenizer::json::Value;
-use symbolon_tokenizer::{Loss, Tokenizer, field_words, find_tokens};
+use symbolon_tokenizer::{Loss, Rules, Tokenizer, field_words, find_tokens};
 
 use crate::write_conditions::has_conditions;
-use crate::written_paths::last_name_in;
+use crate::written_paths::{field_in_path, last_name_in};
 
 /// The words with which the name of a tool says that it leaves the existing records alone.
 const CREATING_WORDS: [&str; 7] = ["add", "append", "book", "create", "insert", "new", "register"];
@@ -19,12 +21,58 @@ pub(crate) fn may_update(subject: &str) -> bool {
     let has_word = |words: &[&str]| field_words(last_segment).iter().any(|word| words.contains(&&**word));
     has_word(&UPDATING_WORDS)
         || match subject.starts_with('/') {
-            true => last_segment.starts_with(char::is_numeric) || find_tokens(last_segment).next().is_some(),
+            true => has_id(last_segment),
             false => !has_word(&CREATING_WORDS),
         }
 }
 
-/// Returns the name of a list or an object that was not shown whole, if the `body` of an update replaces or clears it or one
+/// Returns whether a `segment` of a path has a token or a digit, and is no version such as `v2`.
+fn has_id(segment: &str) -> bool {
+    let is_version = segment.len() <= "v10".len() && segment.starts_with('v');
+    segment.contains(char::is_numeric) && !is_version || find_tokens(segment).next().is_some()
+}
+
+/// Returns whether a request to `subject`, a path or a tool, replaces a whole record outside FHIR although the rules do not
+/// permit that. Its name can say so, as `replaceOne` does.
+pub(crate) fn is_unlisted_replacement(subject: &str, is_put: bool, rules: &Rules) -> bool {
+    let last_segment = subject.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
+    let covers = |entry: &String| {
+        entry == subject
+            || entry
+                .parse::<AllowRule>()
+                .is_ok_and(|pattern| pattern.covers(&Method::PUT, subject, ""))
+    };
+    (is_put || field_words(last_segment).iter().any(|word| word == "replace"))
+        && !rules.writes_fhir()
+        && !rules.may_replace.iter().any(covers)
+}
+
+/// Returns whether a batch, or the arguments of a general tool, have such a request, or a JSON Patch replaces its whole document.
+pub(crate) fn has_unlisted_replacement(body: &Value, rules: &Rules) -> bool {
+    let text = |name: &str| body.member(name)?.as_text();
+    let address = || ["url", "path", "relative_url", "endpoint"].into_iter().find_map(text);
+    match body {
+        Value::Array(items) => items.iter().any(|item| has_unlisted_replacement(item, rules)),
+        _ if text("method").is_some_and(|method| method.eq_ignore_ascii_case("PUT"))
+            && let Some(address) = address() =>
+        {
+            is_unlisted_replacement(address.split('?').next().unwrap_or(address), true, rules)
+        }
+        _ if text("path") == Some("") && matches!(text("op"), Some("add" | "replace")) => true,
+        Value::Object(members) => members.iter().any(|(_, value)| has_unlisted_replacement(value, rules)),
+        _ => false,
+    }
+}
+
+/// Returns the list at the end of a `path` such as `/patients/7/drugs`, if it was not shown whole and `body` takes its place.
+pub(crate) fn find_incomplete_list_in<'p>(path: &'p str, body: &Value, tokenizer: &Tokenizer) -> Option<&'p str> {
+    let is_patch = matches!(body, Value::Array(items) if items.first().is_some_and(|item| item.member("op").is_some()));
+    let is_member = path.rsplit('/').skip(1).any(has_id);
+    Some(field_in_path(path))
+        .filter(|name| is_member && matches!(body, Value::Array(_)) && !is_patch && loss_of(name, tokenizer).is_some())
+}
+
+/// Returns the name of a list or an object that was not shown whole, if the `body` of an update replaces or clears it, replaces one
 /// of its items, or selects an item by a position that has moved.
 pub(crate) fn find_incomplete_member<'v>(body: &'v Value, tokenizer: &Tokenizer) -> Option<&'v str> {
     let members = match body {
@@ -34,13 +82,12 @@ pub(crate) fn find_incomplete_member<'v>(body: &'v Value, tokenizer: &Tokenizer)
     };
     let (operation, new_value) = (body.member("op").and_then(Value::as_text), body.member("value"));
     let is_incomplete = |name: &&str| loss_of(name, tokenizer).is_some();
-    let is_incomplete_list = |name: &str| loss_of(name, tokenizer) > Some(Loss::Members);
     let member_in = |path: &'v str| {
         let last_segment = path.rsplit('/').next().unwrap_or_default();
         let is_item = last_segment == "-" || last_segment.parse::<usize>().is_ok();
         let is_replaced = match new_value {
             _ if operation == Some("test") => false,
-            Some(Value::Object(_) | Value::Null) if is_item => operation == Some("replace"),
+            Some(_) if is_item => operation == Some("replace"),
             Some(Value::Array(_)) => true,
             _ => operation.is_some() && !is_item,
         };
@@ -57,10 +104,19 @@ pub(crate) fn find_incomplete_member<'v>(body: &'v Value, tokenizer: &Tokenizer)
             name.or(shortened_list_in(path, tokenizer))
                 .or_else(|| find_incomplete_member(value, tokenizer))
         }),
-        (name, Value::Array(_)) if is_incomplete_list(name) => Some(name),
-        (name, Value::Null) if is_incomplete(&name) => Some(name),
+        ("$push" | "$addToSet", _) => None,
+        (name, value) if replaces_member(value) && is_incomplete(&name) => Some(name),
         _ => find_incomplete_member(value, tokenizer),
     })
+}
+
+/// Returns whether `value` takes the place of a list or an object, and is not merged into it. Prisma has the operator `set`.
+fn replaces_member(value: &Value) -> bool {
+    match value {
+        Value::Object(members) => members.is_empty() || value.member("set").is_some(),
+        Value::Scalar(text) => text.as_str().is_empty(),
+        _ => true,
+    }
 }
 
 /// Returns what a member of this `name` has lost, unless the rules let a write replace it anyway.
@@ -88,7 +144,7 @@ mod tests {
         assert!(
             [
                 "/patients/7",
-                "/patients/update/",
+                "/patients/P1001",
                 "update_chart",
                 "chart",
                 "add_or_update"

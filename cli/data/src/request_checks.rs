@@ -2,12 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use http::Method;
 use serde::Deserialize;
 use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::json::Members;
 use symbolon_cli_common::output::printable;
-use symbolon_proxy::rules::AllowRule;
 use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{KeyVersion, RestoredValue, Rules, Tokenizer, ids_in_cell, is_integer_stand_in};
 
@@ -142,40 +140,21 @@ impl Session {
         refusals.into_values().next().map_or(Ok(()), Err)
     }
 
-    /// Fails for a PUT outside FHIR, unless the rules list the `path` that it goes to. Earlier releases accepted it.
-    pub(crate) fn check_put(&self, path: &str) -> Result<(), Error> {
-        let tokenizer = self.tokenizer.lock();
-        let covers = |entry: &String| {
-            let pattern = entry.parse::<AllowRule>();
-            pattern.is_ok_and(|pattern| pattern.covers(&Method::PUT, path, ""))
-        };
-        let rules = tokenizer.rules();
-        match tokenizer.keys().version() == KeyVersion::One
-            || rules.writes_fhir()
-            || rules.may_replace.iter().any(covers)
-        {
-            true => Ok(()),
-            false => Err(usage(format!(
-                "a PUT replaces a whole record, so it would delete the real dates and the fields that the rules remove; use PATCH, or \
-                 if this one loses nothing, the user can list its path at the top of the rules of {}, as in \
-                 may_replace = [\"/visits/*/status\"]",
-                self.rule_set()
-            ))),
-        }
-    }
-
-    /// Fails if a request replaces a FHIR resource that was shown.
+    /// Fails if a request replaces a whole record. Earlier releases accepted it.
     fn check_no_replacement(&self, origin: &Origin) -> Result<(), Error> {
-        let tokenizer = self.tokenizer.lock();
-        match origin.unsafe_fields.replaces_shown_record
-            && tokenizer.rules().writes_fhir()
-            && tokenizer.keys().version() == KeyVersion::Two
-        {
-            true => Err(usage(
+        let (tokenizer, found) = (self.tokenizer.lock(), &origin.unsafe_fields);
+        match tokenizer.keys().version() {
+            KeyVersion::Two if found.replaces_shown_record && tokenizer.rules().writes_fhir() => Err(usage(
                 "a PUT replaces the whole resource, so it would delete the real dates and the elements that the rules remove; \
                  change single elements with PATCH",
             )),
-            false => Ok(()),
+            KeyVersion::Two if found.has_unlisted_replacement => Err(usage(format!(
+                "this write replaces a whole record, so it would delete the real dates and the fields that the rules remove; change \
+                 single fields with PATCH, or if it loses nothing, the user can list its path or its tool at the top of the rules of {}, \
+                 as in may_replace = [\"/visits/*/status\"]",
+                self.rule_set()
+            ))),
+            _ => Ok(()),
         }
     }
 

@@ -12,21 +12,29 @@ use crate::{Origin, Session};
 impl Origin {
     /// Notes the people in the `path` that the API gets.
     pub(crate) fn note_people_in_path(&mut self, path: &str, rules: &Rules) {
-        match rules.sources.find(path).and_then(|source| source.person_in(path)) {
-            Some(id) => self.add_stated_person(&unescape(id)),
+        let plain_path = unescape(path);
+        let source = rules.sources.find(&plain_path);
+        match source.and_then(|source| source.person_in(&plain_path)) {
+            Some(id) => self.add_stated_person(id),
             None => named_people::in_path(path, rules, &mut self.named_people),
         }
     }
 
     /// Adds what is in the place of `{person}`. With unusual signs, it may be a list or a condition such as `neq.7`.
     fn add_stated_person(&mut self, id: &str) {
-        let is_plain = id.chars().all(|sign| sign.is_alphanumeric() || "-_".contains(sign));
-        if is_plain || self.restored_texts.contains(id) {
+        if self.restored_texts.contains(id) {
             return named_people::add(id, &mut self.named_people);
         }
-        let last_part = id.rsplit(['.', ':', '=']).next().unwrap_or_default();
-        for id in id.split(',').chain(last_part.split(',')).chain([OTHER_PEOPLE]) {
-            named_people::add(id, &mut self.named_people);
+        let is_plain = |sign: char| sign.is_alphanumeric() || "-_".contains(sign);
+        let id = named_people::without_format(id);
+        named_people::add_segment(id, &mut self.named_people);
+        if !id.chars().all(is_plain) {
+            let parts = id
+                .split(|sign| !is_plain(sign))
+                .filter(|part| part.contains(char::is_numeric));
+            for id in parts.chain([OTHER_PEOPLE]) {
+                named_people::add(id, &mut self.named_people);
+            }
         }
     }
 }
@@ -56,12 +64,17 @@ impl Session {
                     printable(shown_subject)
                 ))
             };
-            let source = rules.sources.find(subject).filter(|_| !is_ambiguous(subject));
-            let parameters = parameters();
-            let stated = source.ok_or_else(|| refusal(""))?.state(&parameters);
-            let stated = stated.ok_or_else(|| refusal(" with these parameters"))?;
+            let source = rules.sources.find(&unescape(subject)).filter(|_| !is_ambiguous(subject));
+            let (source, parameters) = (source.ok_or_else(|| refusal(""))?, parameters());
+            let stated = source.state(&parameters).ok_or_else(|| refusal(" with these parameters"))?;
             origin.source_kind = stated.kind;
             stated.people.iter().for_each(|id| origin.add_stated_person(id));
+            // A looser entry fits, so the response can be about these people and about any others.
+            let mentions = parameters.iter().filter(|parameter| stated.people.is_empty() && source.has_person_in(&parameter.name));
+            for id in mentions.filter_map(|parameter| parameter.value.as_deref()) {
+                origin.add_stated_person(id);
+                named_people::add(OTHER_PEOPLE, &mut origin.named_people);
+            }
             Ok(())
         })
     }

@@ -14,7 +14,7 @@ use crate::named_people::{
     ASSIGNING_OPERATORS, PEOPLE_MAX, Reach, StoredValue, assignments, bound_values, has_parameters,
     has_syntax_of_storing, is_call, may_have_statement, resembles_storing, stored_values, with_bound_values,
 };
-use crate::replaced_members::find_incomplete_member;
+use crate::replaced_members::{find_incomplete_list_in, find_incomplete_member, has_unlisted_replacement};
 use crate::update_expressions::updated_attributes;
 use crate::write_conditions::{has_conditions, may_be_abbreviation, reach_of_mutation, widens_selection};
 use crate::write_scripts::{defines_variables, is_write_command, is_write_script, names_in};
@@ -58,6 +58,8 @@ pub(crate) struct UnsafeFields {
     pub(crate) has_disguised_stand_in: bool,
     /// Whether the request replaces a whole record, of which the program has seen only a part.
     pub(crate) replaces_shown_record: bool,
+    /// Whether it does so outside FHIR, and `may_replace` in the rules does not list it.
+    pub(crate) has_unlisted_replacement: bool,
     /// Whether the request may change a record that exists.
     pub(crate) may_update: bool,
     /// A list or an object that the request replaces, although it was not shown whole.
@@ -165,8 +167,10 @@ impl<'a> FieldChecker<'a> {
                 .member("resourceType")
                 .is_none_or(|name| name.as_text() == Some("Parameters"));
         self.found.replaces_shown_record |= replaces_shown_resource(&document);
+        self.found.has_unlisted_replacement |= has_unlisted_replacement(&document, self.tokenizer.rules());
         if self.found.may_update
-            && let Some(name) = find_incomplete_member(&document, self.tokenizer)
+            && let Some(name) = find_incomplete_list_in(path, &document, self.tokenizer)
+                .or(find_incomplete_member(&document, self.tokenizer))
         {
             self.found.incomplete_member = Some(name.to_owned());
         }

@@ -482,11 +482,7 @@ impl StandInWriter<'_> {
         let starts: HashSet<usize> = dates.iter().map(|date| date.range.start).collect();
         // With a short year, the order of the numbers is unknown.
         let stamps = find_time_stamps(text).filter(|range| !starts.contains(&range.start));
-        dates.extend(
-            stamps
-                .take(REPLACEMENTS_MAX + 1)
-                .map(|range| NoteDate { range, day: None }),
-        );
+        dates.extend(stamps.take(REPLACEMENTS_MAX + 1).map(NoteDate::uncertain));
         // The birthday has a token. A search that has reached the limit must still exceed it.
         if !dates.is_empty() && dates.len() <= REPLACEMENTS_MAX {
             let known: HashSet<_> = findings.iter().map(|finding| &finding.range).collect();

@@ -1,7 +1,7 @@
 //! Recognizes the members of a person's record that lead to other people's visits.
 
 use crate::envelopes::{NAME_BYTES_MAX, has_things, is_named_thing, is_wrapper};
-use crate::field_names::{is_shared_by_people, is_word_for_any_record};
+use crate::field_names::{is_shared_by_people, is_word_for_any_record, is_word_for_relative};
 use crate::field_words::field_words;
 
 /// Returns whether an object of this `name` is a ward, a household or the like, which several people have in common.
@@ -24,13 +24,18 @@ pub(crate) fn is_group(name: &str) -> bool {
 /// Returns whether an object of this `name`, which has an id of its own inside a record, may be another person. No list has
 /// all words for those, so only the usual parts of a record are exempt.
 pub(crate) fn may_be_other_person(name: &str) -> bool {
-    const PARTS: &str = "account care case cases chart clinical course courses cycle cycles data details ehr enrollment group \
-                         history hospitalization plan plans pregnancies pregnancy profile record registration summary therapy \
-                         timeline";
-    let is_part = |word: &String| PARTS.split(' ').any(|other| other == word);
+    const PARTS: &str = "account case cases chart clinical course courses cycle cycles ehr enrollment group history \
+                         hospitalization plan plans pregnancies pregnancy profile record registration summary therapy timeline";
+    /// These say nothing, as in `mother_details`.
+    const FILLERS: [&str; 4] = ["care", "data", "details", "info"];
+    let is_part = || {
+        let words = field_words(name);
+        let last_word = words.iter().rfind(|word| !FILLERS.contains(&word.as_str()));
+        !words.iter().any(|word| is_word_for_relative(word))
+            && last_word.is_none_or(|word| PARTS.split(' ').any(|other| other == word) || has_things(word))
+    };
     !(name.is_empty() || is_wrapper(name) || has_things(name) || is_named_thing(name) || is_word_for_any_record(name))
-        && (name.len() > NAME_BYTES_MAX
-            || !name.contains(char::is_numeric) && !field_words(name).last().is_some_and(is_part))
+        && (name.len() > NAME_BYTES_MAX || !name.contains(char::is_numeric) && !is_part())
 }
 
 /// Returns whether a member is like `similar_cases`.

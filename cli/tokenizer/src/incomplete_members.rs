@@ -37,6 +37,7 @@ impl IncompleteMembers {
             (Part::Array { items, .. }, Some(Value::Array(values))) if items.iter().zip(values).any(has_lost_value) => {
                 Loss::Values
             }
+            (Part::Array { .. }, None) => Loss::Items,
             (Part::Object(_), Some(Value::Object(_))) if has_removed_value(part) => Loss::Members,
             _ => return,
         };

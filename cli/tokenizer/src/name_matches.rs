@@ -142,8 +142,11 @@ pub(crate) fn find_with_umlauts<'a>(name: &'a str, text: &'a str) -> impl Iterat
     let may_match = !text.is_ascii() && ["aa", "ae", "oe", "ue"].iter().any(|letters| name.contains(letters));
     let matches = WORD.find_iter(if may_match { text } else { "" });
     let is_in_name = move |word: &regex::Match<'_>| {
-        let spelling = fold(&without_umlauts(word.as_str()));
-        words(name).any(|own| own == spelling)
+        let spellings = without_umlauts(word.as_str());
+        spellings
+            .iter()
+            .map(|spelling| fold(spelling))
+            .any(|spelling| words(name).any(|own| own == spelling))
     };
     matches
         .filter(is_in_name)

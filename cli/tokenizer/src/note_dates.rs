@@ -1,30 +1,54 @@
 //! Finds the dates that people write into a text in another format than ISO's. Beside a moved copy, each would reveal the shift.
+//!
+//! A moved date looks plausible, so only certain ones are moved. The others are marked as removed.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::LazyLock;
 
-use regex::Regex;
+use regex::{Captures, Regex};
 use time::Date;
 
 use crate::dates::day_of;
 use crate::rules::Rules;
-use crate::units::{starts_with_short_unit, starts_with_unit};
+use crate::units::starts_with_unit;
 
-/// The number of bytes before a date in which the first day of its period is looked for.
-const PERIOD_BYTES_MAX: usize = 16;
+/// The number of bytes beside a date that can say what it is.
+const CONTEXT_BYTES: usize = 32;
+/// The years of the dates with a month's name. In "14 Mar 1930", the last number is more likely a time of day.
+const YEARS: Range<i32> = 1960..2060;
+const MONTH: &str = "(?:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]{0,6}";
+/// What stands between the two ends of a period, or between the days of a list.
+const CONNECTIVE: &str = " ?(?:[-–—/&]|to|and|or|through|thru|until|till|bis) ?(?:the )?";
+/// The words after which a number is a day, apart from those like "admitted".
+const WORDS_BEFORE_DAY: &str = "after and appointment before between born by date due from of on or seen since the through till to until \
+                                visit mon tue wed thu fri sat sun";
 
 /// A date in a note.
 pub(crate) struct NoteDate {
     pub(crate) range: Range<usize>,
     /// Its day, unless that is uncertain, or moving it would make the text around it false.
     pub(crate) day: Option<Date>,
+    /// Where its month begins, if only a space lies between that and a number which could be a result.
+    month_start: Option<usize>,
+}
+
+impl NoteDate {
+    /// Returns a date that cannot be moved.
+    pub(crate) fn uncertain(range: Range<usize>) -> Self {
+        Self {
+            range,
+            day: None,
+            month_start: None,
+        }
+    }
 }
 
 /// A date such as `March 1st, 2026` or `01MAR2026`.
 pub(crate) struct NamedDate {
     pub(crate) range: Range<usize>,
     pub(crate) day: Date,
+    month: Range<usize>,
     /// Whether its month is an English one, and does not only begin like one, as "Juni" and "decades" do.
     is_english: bool,
 }
@@ -35,10 +59,15 @@ pub(crate) fn find_note_dates(text: &str, rules: &Rules, count_max: usize) -> Ve
     if !text.bytes().any(|byte| byte.is_ascii_digit()) {
         return Vec::new();
     }
-    let named = dates_with_month_names(text).filter(|date| date.is_english);
-    let named = named.map(|date| NoteDate {
-        range: date.range,
-        day: Some(date.day),
+    let named = dates_with_month_names(text).filter(|date| date.is_english && YEARS.contains(&date.day.year()));
+    let named = named.map(|date| {
+        let number = text[date.range.start..date.month.start].strip_suffix(' ');
+        let is_plain = number.is_some_and(|number| number.parse::<u8>().is_ok() && !number.starts_with('0'));
+        NoteDate {
+            range: date.range,
+            day: Some(date.day),
+            month_start: is_plain.then_some(date.month.start),
+        }
     });
     let mut dates: Vec<NoteDate> = named
         .chain(dates_in_digits(text, rules))
@@ -46,57 +75,78 @@ pub(crate) fn find_note_dates(text: &str, rules: &Rules, count_max: usize) -> Ve
         .take(count_max)
         .collect();
     dates.sort_by_key(|date| date.range.start);
-    let mut previous_end = 0;
-    for date in &mut dates {
-        let before = text.get(previous_end..date.range.start).unwrap_or_default();
+    let next_starts: Vec<usize> = dates
+        .iter()
+        .skip(1)
+        .map(|date| date.range.start)
+        .chain([text.len()])
+        .collect();
+    let (mut previous_end, mut follows_result) = (0, false);
+    for (date, next_start) in dates.iter_mut().zip(next_starts) {
+        let before = last_bytes(text.get(previous_end..date.range.start).unwrap_or_default());
+        let after = text.get(date.range.end..next_start).unwrap_or_default();
         previous_end = date.range.end;
-        if ends_with_first_day(before) || is_part_of_word(text, date.range.clone()) {
+        let continues_list = ["", ",", "and", ", and"].contains(&before.trim());
+        follows_result = date.month_start.is_some()
+            && if continues_list {
+                follows_result
+            } else {
+                !introduces_day(before)
+            };
+        if ends_with_first_day(before) || begins_with_last_day(after) || is_part_of_word(text, date.range.clone()) {
             date.day = None;
+        }
+        // In "diabetes type 2 March 2019", the number must stay.
+        if let Some(month_start) = date.month_start.filter(|_| follows_result) {
+            *date = NoteDate::uncertain(month_start..date.range.end);
         }
     }
     dates
 }
 
 pub(crate) fn dates_with_month_names(text: &str) -> impl Iterator<Item = NamedDate> {
-    static DATE: LazyLock<Regex> = LazyLock::new(|| {
-        let (month, day) = (
-            r"((?:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]{0,6})\.?",
-            r"(\d\d?)(?:st|nd|rd|th|\.)?",
-        );
-        crate::compile(&format!(
-            r"(?i-u)(?:{day}[ /-]?(?:of )?{month},?[ /-]?|\b{month} {day},? )(\d{{4}}|\d\d\b)"
-        ))
+    // Each order has its own search, because in "bed 12 March 14, 2026" the first one would consume the second.
+    static ORDERS: LazyLock<[Regex; 3]> = LazyLock::new(|| {
+        let (month, day) = (format!(r"(?<month>{MONTH})\.?"), r"(?<day>\d\d?)(?:st|nd|rd|th|\.)?");
+        let gap = r"(?:(?:\s|(?u:\xA0)){1,2}|[/-])";
+        [
+            format!(r"{day}{gap}?(?:of )?{month},?{gap}?(?<year>\d{{4}}|\d\d\b)"),
+            format!(r"\b{month}{gap}{day}(?:,{gap}?|{gap})(?<year>\d{{4}})"),
+            format!(r"(?<year>\d{{4}})[/-]{month}[/-](?<day>\d\d?)"),
+        ]
+        .map(|pattern| crate::compile(&format!("(?i-u){pattern}")))
     });
-    DATE.captures_iter(text).filter_map(|parts| {
-        let (day, month) = (parts.get(1).or(parts.get(4))?, parts.get(2).or(parts.get(3))?);
-        // In `May 5, 20 mg`, the last number is no year.
+    let read = |parts: Captures<'_>| {
+        let (day, month) = (parts.name("day")?.as_str(), parts.name("month")?);
+        // In `5 May 20 mg`, the last number is no year.
         let year = parts
-            .get(5)
-            .filter(|year| year.len() == "YYYY".len() || !parts[0].contains(' '))?;
-        let with_month = |month| {
-            day_of(
-                &format!("{} {month} {}", day.as_str(), year.as_str()),
-                Some("DD MMM YY"),
-            )
-        };
+            .name("year")
+            .filter(|year| year.len() == "YYYY".len() || !parts[0].contains(char::is_whitespace))?;
+        let with_month = |month| day_of(&format!("{day} {month} {}", year.as_str()), Some("DD MMM YY"));
         Some(NamedDate {
             range: parts.get(0)?.range(),
             day: with_month(month.as_str().get(.."MMM".len())?)?,
+            month: month.range(),
             is_english: with_month(month.as_str()).is_some(),
         })
-    })
+    };
+    ORDERS
+        .iter()
+        .flat_map(move |order| order.captures_iter(text).filter_map(read))
 }
 
 fn dates_in_digits(text: &str, rules: &Rules) -> impl Iterator<Item = NoteDate> {
     static DATE: LazyLock<Regex> = LazyLock::new(|| {
-        crate::compile(
-            r"(?-u)\d\d?[-./]\d\d?[-./](?:19|20)\d\d|(?:19|20)\d\d(?:[./]\d\d?[./]\d\d?|(?u:年)\d\d?(?u:月)\d\d?(?u:日))",
-        )
+        crate::compile(concat!(
+            r"(?-u)(?:\d\d?[-./]\d\d?[-./]|\d\d?\. \d\d?\. )(?:19|20)\d\d",
+            r"|(?:19|20)\d\d(?:[./]\d\d?[./]\d\d?|-\d-\d\d?|-\d\d-\d\b|(?u:年)\d\d?(?u:月)\d\d?(?u:日))"
+        ))
     });
     DATE.find_iter(text).filter_map(|date| {
-        let separator = date.as_str().chars().find(|sign| !sign.is_ascii_digit())?;
+        let digits = date.as_str().replace(' ', "");
+        let separator = digits.chars().find(|sign| !sign.is_ascii_digit())?;
         let formats = [["DD", "MM", "YYYY"], ["MM", "DD", "YYYY"]].map(|parts| parts.join(&separator.to_string()));
-        let read = |format: &String| day_of(date.as_str(), Some(format));
+        let read = |format: &String| day_of(&digits, Some(format));
         let readings: BTreeSet<Date> = formats.iter().filter_map(read).collect();
         readings.first()?;
         let is_stated = |format: &&String| rules.state_date_format(format);
@@ -104,24 +154,27 @@ fn dates_in_digits(text: &str, rules: &Rules) -> impl Iterator<Item = NoteDate> 
             _ if readings.len() == 1 => readings.first().copied(),
             [format] => read(format),
             // Fields are read like this too.
-            [] => day_of(date.as_str(), None),
+            [] => day_of(&digits, None),
             _ => None,
         };
         Some(NoteDate {
-            range: date.range(),
             day,
+            ..NoteDate::uncertain(date.range())
         })
     })
 }
 
-/// Returns whether the digits at `range` belong to a dose, a decimal number or a longer series of numbers.
+/// Returns whether the digits at `range` belong to a dose, a count, a decimal number or a longer series of numbers.
 fn is_part_of_number(text: &str, range: Range<usize>) -> bool {
-    let (before, after) = (&text[..range.start], &text[range.end..]);
+    let (before, date, after) = (&text[..range.start], &text[range.clone()], &text[range.end..]);
     let is_digit = |sign: char| sign.is_ascii_digit();
-    text[range].starts_with(is_digit) && before.strip_suffix('.').unwrap_or(before).ends_with(is_digit)
+    date.starts_with(is_digit) && before.strip_suffix('.').unwrap_or(before).ends_with(is_digit)
         || after.strip_prefix('.').unwrap_or(after).starts_with(is_digit)
         || starts_with_unit(after)
-        || starts_with_short_unit(after)
+        || date.ends_with("2000")
+            && after
+                .strip_prefix(' ')
+                .is_some_and(|word| word.starts_with(char::is_alphabetic))
 }
 
 /// Returns whether the date at `range` is in the name of a file or in an id, which would be another's with a moved date.
@@ -132,10 +185,41 @@ fn is_part_of_word(text: &str, range: Range<usize>) -> bool {
         || after.strip_prefix('_').unwrap_or(after).starts_with(is_letter)
 }
 
+/// Returns whether a number after the text `before` it is a day, and no stage or result.
+fn introduces_day(before: &str) -> bool {
+    let before = before.trim_end_matches([' ', ':']);
+    let word = before
+        .rsplit(|sign: char| !sign.is_alphabetic())
+        .next()
+        .unwrap_or_default()
+        .to_ascii_lowercase();
+    let is_listed = WORDS_BEFORE_DAY.split(' ').any(|other| other == word);
+    before.ends_with(['.', ',', ';', '(', '[', '\n'])
+        || is_listed
+        || word.len() > "bed".len() && word.ends_with("ed")
+        || word.len() > "day".len() && word.ends_with("day")
+}
+
 /// Returns whether the text `before` a date ends like the "1 to" of "1 to 3 March 2026".
 fn ends_with_first_day(before: &str) -> bool {
     static FIRST_DAY: LazyLock<Regex> = LazyLock::new(|| {
-        crate::compile(r"(?i)[0-9](?:st|nd|rd|th|\.| [a-z]{3,9})? ?(?:[-–/&]|to|and|or|through|until|bis) ?$")
+        crate::compile(&format!(
+            r"(?i)(?:^|[ (])(?:[0-3]?[0-9][./])?[0-3]?[0-9](?:st|nd|rd|th|\.)?(?: (?:of )?{MONTH})?(?:{CONNECTIVE}|, )$"
+        ))
     });
-    FIRST_DAY.is_match(&before[before.ceil_char_boundary(before.len().saturating_sub(PERIOD_BYTES_MAX))..])
+    FIRST_DAY.is_match(before)
+}
+
+/// Returns whether the text `after` a date begins like the "to March 18" of "March 14, 2026 to March 18".
+fn begins_with_last_day(after: &str) -> bool {
+    static LAST_DAY: LazyLock<Regex> = LazyLock::new(|| {
+        crate::compile(&format!(
+            r"(?i)^{CONNECTIVE}(?:{MONTH}\.? [0-9]|[0-3]?[0-9](?:[./][0-9]|st|nd|rd|th| {MONTH}))|^[-–—/][0-9]"
+        ))
+    });
+    LAST_DAY.is_match(&after[..after.floor_char_boundary(CONTEXT_BYTES)])
+}
+
+fn last_bytes(text: &str) -> &str {
+    &text[text.ceil_char_boundary(text.len().saturating_sub(CONTEXT_BYTES))..]
 }

@@ -189,7 +189,9 @@ pub(crate) fn may_be_negation(text: &str, range: Range<usize>) -> bool {
     let word = &text[range.clone()];
     let is_listed = || NEGATIONS.contains(&&*word.to_lowercase());
     let begins_sentence = || {
-        let before = text[..range.start].trim_end_matches(' ');
+        const CONTEXT_BYTES: usize = 32;
+        let start = text.ceil_char_boundary(range.start.saturating_sub(CONTEXT_BYTES));
+        let before = text[start..range.start].trim_end_matches(' ');
         let last_word = before.trim_end_matches('.').rsplit(' ').next().unwrap_or_default();
         // In capitals, nothing sets a name apart.
         !word.contains(char::is_lowercase)

@@ -493,9 +493,7 @@ fn wrapped_ids(value: &Value) -> Vec<&str> {
             // Baserow has a label in `value`.
             let is_label = |(_, value): &&(String, Value)| {
                 value.as_text().is_some_and(|text| {
-                    text.starts_with(char::is_uppercase)
-                        && text.contains(char::is_lowercase)
-                        && !text.contains(char::is_numeric)
+                    !text.contains(char::is_numeric) && !text.bytes().all(|byte| byte.is_ascii_lowercase())
                 })
             };
             let own_id = wrapped

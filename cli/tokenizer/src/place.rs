@@ -31,6 +31,8 @@ pub(crate) struct Place<'a> {
     pub(crate) may_be_value: bool,
     /// Whether the value stands beside a member such as `patients`.
     pub(crate) is_beside_people: bool,
+    /// Whether it is inside an object whose `id` is nobody's, such as a ward.
+    pub(crate) is_in_envelope: bool,
     /// Whether the value is a map that mostly has the keys of a map such as `patients` beside it.
     pub(crate) has_keys_of_people: bool,
     pub(crate) failure: Option<Failure>,

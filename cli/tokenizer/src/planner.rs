@@ -425,7 +425,7 @@ impl<'a> Planner<'a> {
                 .any(|(name, value)| name == "type" && value.as_text().is_some_and(has_things));
         let has_name = person_fields.has_name || person_fields.has_birthday;
         let has_doubtful_id = self.has_doubtful_id(&person_fields, place);
-        let has_person_field = !person_fields.named_ids.is_empty();
+        let (has_id, has_person_field) = (person_fields.has_id, !person_fields.named_ids.is_empty());
         let may_be_visit = self.may_be_visit(&members, &person_fields, place);
         let owners = match place.is_fhir {
             true => self.find_owners(person_fields, subject_id.is_some() || place.person.is_some(), None),
@@ -576,6 +576,7 @@ impl<'a> Planner<'a> {
                         || is_among_people && has_name && !is_word_for_person(&name) && !is_wrapper(&name) && value.is_array()),
                 may_be_value: !has_field_names && place.rule.is_some(),
                 is_beside_people,
+                is_in_envelope: place.is_in_envelope || owners.is_envelope && has_id,
                 has_keys_of_people: maps_by_person.contains(&name),
                 failure: match !place.is_fhir && is_error_member(&name) {
                     true => Some(Failure::Details),

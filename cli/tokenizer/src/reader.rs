@@ -75,7 +75,7 @@ pub struct RecordReader {
     expects_unknown_headers: bool,
     /// Whether the latest row ends with a backslash, with which MySQL continues a value in the next line.
     may_continue_row: bool,
-    /// Whether any row below the header has been read.
+    /// Whether any row below the latest header has been read.
     has_read_row: bool,
 }
 
@@ -393,6 +393,7 @@ impl RecordReader {
             && !self.has_one_header
             && (begins_table || table.is_header(&row.cells, score))
         {
+            self.has_read_row = false;
             return table
                 .follow_header(&row.cells)
                 .then_some(None)

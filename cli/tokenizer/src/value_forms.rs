@@ -101,13 +101,7 @@ fn usual_forms(class: ValueClass, value: &str) -> Vec<String> {
     /// A flat and the name of a house can precede the street.
     const ADDRESS_PARTS_MAX: usize = 3;
     match class {
-        _ if class.is_name() && !value.is_ascii() => {
-            // Åström is written as Aastroem, but also as Astroem.
-            let with_plain_letters = value.to_lowercase().replace('ø', "o").replace('å', "a");
-            let mut forms = vec![without_umlauts(value), without_umlauts(&with_plain_letters)];
-            forms.dedup();
-            forms
-        }
+        _ if class.is_name() && !value.is_ascii() => without_umlauts(value),
         ValueClass::Alias | ValueClass::Town if value.contains('\n') => {
             // The name of a town can be an ordinary word.
             let lines = value.lines().map(str::trim).filter(|line| line.contains(' '));
@@ -148,14 +142,22 @@ fn usual_forms(class: ValueClass, value: &str) -> Vec<String> {
     }
 }
 
-/// Returns `name` in lower case, with two letters for each umlaut, ø and å.
-pub(crate) fn without_umlauts(name: &str) -> String {
-    name.to_lowercase()
-        .replace('ä', "ae")
-        .replace('ö', "oe")
-        .replace('ü', "ue")
-        .replace('ø', "oe")
-        .replace('å', "aa")
+/// Returns the spellings of `name` in lower case that have two letters for its å, for its umlauts and ø, or for both.
+/// Åström is written as Aastroem, but also as Aastrom and Astroem.
+pub(crate) fn without_umlauts(name: &str) -> Vec<String> {
+    let name = name.to_lowercase();
+    let expand = |name: &str| {
+        let pairs = [('ä', "ae"), ('ö', "oe"), ('ü', "ue"), ('ø', "oe")];
+        pairs.iter().fold(name.to_owned(), |name, (letter, letters)| {
+            name.replace(*letter, letters)
+        })
+    };
+    let (long, short) = (name.replace('å', "aa"), name.replace('å', "a"));
+    let mut spellings = vec![expand(&long), expand(&short)];
+    spellings.extend((name.contains(['å', 'ø'])).then(|| long.replace('ø', "o")));
+    spellings.extend((name.contains('å') && name.contains('ø')).then(|| short.replace('ø', "o")));
+    spellings.dedup();
+    spellings
 }
 
 /// Returns whether `value` is a short code of capitals and digits that begins with a letter.

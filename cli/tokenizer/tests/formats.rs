@@ -28,6 +28,12 @@ fn hide_text(input: &str) -> Result<String, Error> {
 }
 
 #[test]
+fn a_row_of_types_is_dropped_below_each_header() {
+    let export = "id,name,ward\nString,String,String\nab,Ann Lee,East\n";
+    assert_eq!(hide_text(&export.repeat(2)).unwrap().lines().count(), 3);
+}
+
+#[test]
 fn a_table_is_written_back_with_its_separator_line_breaks_and_encoding() {
     let expected = hide_text(CLEAN).unwrap();
     assert_eq!(blank(&expected), "id,name,dob,ward\n12345,_,1980-02-02,Süd\n");

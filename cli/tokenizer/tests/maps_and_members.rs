@@ -35,6 +35,9 @@ fn an_erasure_removes_its_person_from_a_map_or_a_batch_and_nobody_else() {
         json!({"patients": {"7": {"last_name": "Kern", "code": "B20"}}, "visits": {"-N1": {"patient_id": 8, "code": "E11"}}}),
         json!([{"id": 9, "last_name": "Lee", "mother": {"id": 7, "last_name": "Kern", "code": "B20"}}, other]),
         json!([{"patient_id": [{"id": 7, "value": "Ann Kern"}], "code": "B20"}, other]),
+        json!([{"patient_id": [{"id": 7, "value": "KERN, ANN"}], "code": "B20"}, other]),
+        json!([{"patient_id": [{"id": 7, "value": "李明"}], "code": "B20"}, other]),
+        json!([{"id": 9, "last_name": "Lee", "donor_details": {"id": 7, "visits": [{"id": 2, "code": "B20"}]}}, other]),
         json!([{"id": 9, "last_name": "Lee", "next_of_kin": {"id": 7, "visits": [{"id": 2, "code": "B20"}]}}, other]),
     ] {
         let shown = shown_without_seven(rules(FIELDS), KeyVersion::Two, &document.to_string());
@@ -102,6 +105,10 @@ fn a_note_loses_its_name_in_other_standard_spellings() {
         ("Ågård", "Aagaard"),
         ("Åström", "Astroem"),
         ("Åström", "Aastroem"),
+        ("Åström", "Aastrom"),
+        ("Astroem", "Åström"),
+        ("Søndergård", "Sondergaard"),
+        ("Søndergård", "Soendergard"),
         ("Bjoernstad", "Bjørnstad"),
         ("Aagaard", "Ågård"),
         ("كريمي", "کریمی"),

@@ -20,9 +20,37 @@ fn a_date_in_a_note_moves_in_any_usual_format_or_is_removed() {
         (
             "",
             "1-4 March 2026, March 1 to March 4, 2026",
-            "1-[removed], March 1 to [removed]",
+            "1-4 [removed], March 1 to [removed]",
         ),
         ("", "scan_04.03.2026.pdf", "scan_[removed].pdf"),
+        (
+            "",
+            "10:15 March 4,2026 U/S, Mar-04-2026, 2026-Mar-04",
+            "10:15 DAY U/S, DAY, DAY",
+        ),
+        (
+            "",
+            "2026-3-4 or 4. 3. 2026; admitted 4\u{a0}March 2026",
+            "DAY or DAY; admitted DAY",
+        ),
+        ("", "BP 120/80 and March 4, 2026", "BP 120/80 and DAY"),
+        (
+            "",
+            "type 2 March 2019; HbA1c 9 Oct 2025, 7 Jan 2026",
+            "type 2 [removed]; HbA1c 9 [removed], 7 [removed]",
+        ),
+        (
+            "",
+            "COVID-19 Dec 2021, pain 7/10 March 2026",
+            "COVID-19 [removed], pain 7/10 [removed]",
+        ),
+        (
+            "",
+            "March 4, 2026 to March 18; 3/14/2026-3/18",
+            "[removed] to March 18; [removed]-3/18",
+        ),
+        ("", "the 1st to the 3rd of March 2026", "the 1st to the [removed]"),
+        ("", "14 Mar 1930 gave insulin; June 5, 2000 steps", ""),
         ("", "born May 15, 1980", "born _"),
         (
             "",

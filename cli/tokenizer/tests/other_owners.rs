@@ -73,6 +73,8 @@ fn the_visits_of_a_patients_ward_are_nobodys() {
         ("similar_cases", visits.clone(), false),
         ("order_group", json!({"orders": visits}), true),
         ("chart", json!({"visits": visits}), true),
+        ("clinical_data", json!({"id": 3, "visits": visits}), true),
+        ("mother_profile", json!({"id": 3, "visits": visits}), false),
     ] {
         let mut run = new_run("id=person; last_name=name; code=keep", true);
         run.release("7");

@@ -29,7 +29,7 @@ pub(crate) use filters::is_widening;
 use filters::{id_in_unknown_syntax, in_filter, is_syntax};
 pub(crate) use mutations::ASSIGNING_OPERATORS;
 use paths::{FILLER_WORDS, without_extension, without_lookup_words};
-pub(crate) use paths::{evidence_for_owner, in_path, selects_others, subject_of};
+pub(crate) use paths::{add_segment, evidence_for_owner, in_path, selects_others, subject_of, without_format};
 use restrictions::{adds_results, includes_others, may_restrict};
 pub(crate) use sql_calls::is_call;
 pub(crate) use sql_conditions::Reach;
@@ -287,7 +287,7 @@ fn is_widening_setting(name: &str, value: &str) -> bool {
     match &*words {
         [word] if word == "or" => true,
         [word] if word == "include" => includes_others(value),
-        [word, _] if word == "include" && ["1", "true"].contains(&value) => selects_others(name),
+        [word, _, ..] if word == "include" && ["1", "true"].contains(&value) => selects_others(name),
         // `type=OR` can be the theatre too, and is then only too careful.
         [word] if word == "condition" || word == "type" => value.eq_ignore_ascii_case("or"),
         // In `date_op=>=`, the sign belongs to another field.

@@ -176,33 +176,13 @@ pub(crate) fn in_path(path: &str, rules: &Rules, ids: &mut Vec<String>) {
         if !is_person(name) || id.starts_with(['$', '_']) || is_filter {
             continue;
         }
-        // Google's APIs write `/patients/7:export`.
-        let id = id
-            .rsplit_once(':')
-            .filter(|(id, verb)| {
-                id.contains(char::is_numeric)
-                    && verb.starts_with(char::is_lowercase)
-                    && verb.chars().all(char::is_alphabetic)
-            })
-            .map_or(id, |(id, _)| id);
-        let id = [".json", ".csv"]
-            .iter()
-            .find_map(|end| id.strip_suffix(end))
-            .unwrap_or(id);
+        let id = without_format(id);
         if !OPERATIONS.contains(&id)
             && Evidence::of_name(id) != Evidence::Things
             && !id.starts_with("by-")
             && !id.starts_with("by_")
         {
-            // Rails appends a name to the id, as in `/patients/7-ann-lee`.
-            if let Some((number, slug)) = id.split_once('-')
-                && number.parse::<u32>().is_ok()
-                && slug.contains('-')
-                && slug.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-')
-            {
-                add(number, ids);
-            }
-            unescape(id).split(',').for_each(|id| add(id, ids));
+            add_segment(&unescape(id), ids);
         }
     }
     // In `/patients/7/children/8/visits`, the visits are not those of 7.
@@ -245,6 +225,31 @@ pub(crate) fn in_path(path: &str, rules: &Rules, ids: &mut Vec<String>) {
             .unwrap_or(key);
         add(id.rsplit('=').next().unwrap_or(id), ids);
     }
+}
+
+/// Returns the id in the segments `7.json` and, as Google's APIs write it, `7:export`.
+pub(crate) fn without_format(segment: &str) -> &str {
+    let has_verb = |(id, verb): &(&str, &str)| {
+        id.contains(char::is_numeric) && verb.starts_with(char::is_lowercase) && verb.chars().all(char::is_alphabetic)
+    };
+    let id = segment.rsplit_once(':').filter(has_verb).map_or(segment, |(id, _)| id);
+    [".json", ".csv"]
+        .iter()
+        .find_map(|end| id.strip_suffix(end))
+        .unwrap_or(id)
+}
+
+/// Adds the ids in a `segment` of a path.
+pub(crate) fn add_segment(segment: &str, ids: &mut Vec<String>) {
+    // Rails appends a name to the id, as in `/patients/7-ann-lee`.
+    if let Some((number, slug)) = segment.split_once('-')
+        && number.parse::<u32>().is_ok()
+        && slug.contains('-')
+        && slug.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-')
+    {
+        add(number, ids);
+    }
+    segment.split(',').for_each(|id| add(id, ids));
 }
 
 fn is_among(name: &str, words: &[&str]) -> bool {

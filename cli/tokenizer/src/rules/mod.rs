@@ -205,7 +205,7 @@ pub struct Rules {
     pub writes: Vec<String>,
     /// The fields in which a write may have a date other than today's.
     pub new_dates: Vec<String>,
-    /// The patterns of paths to which a PUT may go, and the members that a write may replace although they were shown in part.
+    /// The paths and the tools that may replace a whole record, and the members that a write may replace although they were shown in part.
     pub may_replace: Vec<String>,
     /// What each path and tool returns.
     pub sources: Sources,

@@ -60,14 +60,14 @@ impl Segment {
                 suffix: suffix.to_owned(),
                 is_person,
             },
-            None => Self::Exact(text.to_owned()),
+            None => Self::Exact(text.to_ascii_lowercase()),
         })
     }
 
     /// Returns the variable part of `text`, if that fits. It is empty for an exact segment.
     fn variable_part<'t>(&self, text: &'t str) -> Option<&'t str> {
         match self {
-            Self::Exact(exact) => (exact == text).then_some(""),
+            Self::Exact(exact) => exact.eq_ignore_ascii_case(text).then_some(""),
             Self::Variable {
                 prefix,
                 suffix,
@@ -236,6 +236,15 @@ impl Source {
         let mut pairs = self.segments.iter().zip(segments_of(path));
         let (segment, text) = pairs.find(|(segment, _)| segment.is_person())?;
         segment.variable_part(text)
+    }
+
+    /// Returns whether any entry has `{person}` in the parameter `name`.
+    pub fn has_person_in(&self, name: &str) -> bool {
+        let mut values = self
+            .entries
+            .iter()
+            .filter_map(|entry| entry.parameters.as_ref()?.get(name));
+        values.any(Segment::is_person)
     }
 
     /// Returns what the entry for these `parameters` says. One that finds a person comes first, and then the one with the most
