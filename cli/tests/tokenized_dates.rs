@@ -243,7 +243,7 @@ async fn a_shown_date_and_the_integer_of_another_run_are_not_stored() {
 async fn a_fhir_resource_is_not_written_back_with_its_moved_dates() {
     let world = World::with_rule_set("--key prod/clinic").await;
     world.expect_exit(0, "symbolon data add research --replace --like fhir --yes");
-    list_new_dates(&world, r#"["onsetDateTime"]"#);
+    list_new_dates(&world, r#"["onsetDateTime"]\nmay_replace = ["/Condition/new-*"]"#);
     let (api, agent) = start_writer(&world);
     api.respond(
         JSON_HEAD,
@@ -263,6 +263,7 @@ async fn a_fhir_resource_is_not_written_back_with_its_moved_dates() {
         ["403", "with PATCH"],
     );
     agent.expect("-X PUT --json @body.json $clinic/Condition/new-one", ["200", "OK"]);
+    agent.expect("-X PUT --json @body.json $clinic/Condition/c1", ["403", "may_replace"]);
     let search = address.replace('/', "?_id=");
     agent.expect(
         &format!("-X PUT --json @body.json $clinic/{search}"),
@@ -283,8 +284,7 @@ async fn a_write_replaces_nothing_that_was_shown_in_part_unless_the_rules_permit
     list_new_dates(&world, r#"[]\nmay_replace = ["/patients/*/code", "tags"]"#);
     let (api, agent) = start_writer(&world);
     let item = json!({"code": "A", "hidden": "B"});
-    let patient =
-        json!({"id": 7, "name": "Smith", "drugs": [item], "tags": [item], "home": item, "secrets": [{"hidden": 1}]});
+    let patient = json!({"id": 7, "name": "Smith", "drugs": [item], "tags": [item], "home": item, "secrets": [{"hidden": 1}], "allergies": ["latex"], "ward": 3});
     api.respond(JSON_HEAD, patient.to_string().as_bytes());
     agent.expect("$clinic/patients/7", ["200", "drugs"]);
     let patch = |operation: &str, path: &str, value: Value| json!([{"op": operation, "path": path, "value": value}]);
@@ -323,6 +323,25 @@ async fn a_write_replaces_nothing_that_was_shown_in_part_unless_the_rules_permit
         ("PATCH $clinic/patients/7", json!({"secrets": [{"code": "C"}]}), true),
         ("PATCH $clinic/patients/7", patch("replace", "", json!({})), true),
         ("PATCH $clinic/patients/7/drugs", json!([]), true),
+        ("PATCH $clinic/patients/7", json!({"allergies": ["nuts"]}), true),
+        ("PATCH $clinic/patients/7", json!({"ward": null}), false),
+        ("PATCH $clinic/patients/7", json!({"drugs[0][code]": "C"}), true),
+        ("PATCH $clinic/patients/7", json!({"json": r#"{"drugs":[]}"#}), true),
+        (
+            "POST $clinic/batch",
+            json!([{"method": "PATCH", "url": "/patients/7", "body": {"drugs": []}}]),
+            true,
+        ),
+        (
+            "POST $clinic/graphql",
+            json!({"query": "mutation { updatePatient(id: 7, drugs: []) { id } }"}),
+            true,
+        ),
+        (
+            "POST $clinic/graphql",
+            json!({"query": "mutation { createPatient(drugs: []) { id } }"}),
+            false,
+        ),
         ("POST $clinic/replaceOne", json!({"code": "C"}), true),
         (
             "POST $clinic/batch",
@@ -355,6 +374,57 @@ async fn a_write_replaces_nothing_that_was_shown_in_part_unless_the_rules_permit
             (is_refused, is_refused),
             "{request} {body}: {response}"
         );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_patch_or_operation_of_fhir_deletes_a_removed_element_or_stores_a_shown_date() {
+    let world = World::with_rule_set("").await;
+    world.expect_exit(
+        0,
+        "symbolon data add research --replace --like fhir --key prod/clinic --yes",
+    );
+    let (api, agent) = start_writer(&world);
+    let patient = json!({"resourceType": "Patient", "id": "p1", "birthDate": "1980-05-15",
+        "address": [{"city": "Leeds", "state": "NY"}], "extension": [{"url": "urn:a", "valueCode": "b"}]});
+    api.respond(JSON_HEAD, patient.to_string().as_bytes());
+    let birthday = after(&agent.curl("$clinic/Patient/p1"), r#""birthDate":""#).to_owned();
+    let operation = json!({"resourceType": "Parameters", "parameter": [{"name": "day", "valueDate": "2026-03-15"}]});
+    // [{"op":"add","path":"/address","value":[]}]
+    let binary =
+        json!({"resourceType": "Binary", "data": "W3sib3AiOiJhZGQiLCJwYXRoIjoiL2FkZHJlc3MiLCJ2YWx1ZSI6W119XQ=="});
+    let patch = |path: &str, value: Value| json!([{"op": "add", "path": path, "value": value}]);
+    for (request, body, expected) in [
+        (
+            "PATCH $clinic/Patient/p1",
+            patch("/address", json!([])),
+            "shown 'address'",
+        ),
+        (
+            "PATCH $clinic/Patient/p1",
+            patch("/extension", json!([])),
+            "shown 'extension'",
+        ),
+        (
+            "PATCH $clinic/Patient/p1",
+            patch("/address/0/city", json!("York")),
+            "200 OK",
+        ),
+        (
+            "POST $clinic/fhir",
+            json!({"entry": [{"resource": binary}]}),
+            "shown 'address'",
+        ),
+        ("POST $clinic/Appointment/\\$book", operation.clone(), "new_dates"),
+        ("POST $clinic/Patient/\\$everything", operation, "200 OK"),
+        (
+            "POST $clinic/notes",
+            json!({"born": birthday.replace('-', "")}),
+            "repeats the date",
+        ),
+    ] {
+        fs::write(world.path("body.json"), body.to_string()).unwrap();
+        agent.expect(&format!("--json @body.json -X {request}"), ["HTTP", expected]);
     }
 }
 

@@ -58,6 +58,14 @@ async fn a_contact_is_no_patient_and_a_list_of_relatives_needs_its_patients_key(
     assert!(!agent.curl("$clinic/patients/7/emergency_contacts").contains("TKN-"));
     agent.expect("$clinic/patients/7/children", ["200", "TKN-"]);
     agent.expect("$clinic/patients/12345/children", ["403", "was erased"]);
+
+    // A visit that is nobody's is not the patient's in another field of the query either.
+    let answers =
+        json!({"visit": {"id": 1, "diagnosis": "B20"}, "patient": {"id": 8, "last_name": "Lee", "diagnosis": "E11"}});
+    api.respond(JSON_HEAD, json!({"data": answers}).to_string().as_bytes());
+    let query = json!({"query": "{visit(id: 1) {id diagnosis} patient(id: 8) {id last_name diagnosis}}"});
+    let shown = agent.curl(&format!("--json '{query}' $clinic/graphql"));
+    assert!(shown.contains("E11") && !shown.contains("B20"), "{shown}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

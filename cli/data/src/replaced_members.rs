@@ -1,10 +1,14 @@
 //! Finds the writes that replace or clear a record, a list or an object which the program has not seen whole.
 
+use std::sync::LazyLock;
+
 use http::Method;
+use regex::{Captures, Regex};
 use symbolon_proxy::rules::AllowRule;
 use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{Loss, Rules, Tokenizer, field_words, find_tokens};
 
+use crate::named_people::compile;
 use crate::write_conditions::has_conditions;
 use crate::written_paths::{field_in_path, last_name_in};
 
@@ -32,7 +36,7 @@ fn has_id(segment: &str) -> bool {
     segment.contains(char::is_numeric) && !is_version || find_tokens(segment).next().is_some()
 }
 
-/// Returns whether a request to `subject`, a path or a tool, replaces a whole record outside FHIR although the rules do not
+/// Returns whether a request to `subject`, a path or a tool, replaces a whole record although the rules do not
 /// permit that. Its name can say so, as `replaceOne` does.
 pub(crate) fn is_unlisted_replacement(subject: &str, is_put: bool, rules: &Rules) -> bool {
     let last_segment = subject.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
@@ -40,11 +44,9 @@ pub(crate) fn is_unlisted_replacement(subject: &str, is_put: bool, rules: &Rules
         entry == subject
             || entry
                 .parse::<AllowRule>()
-                .is_ok_and(|pattern| pattern.covers(&Method::PUT, subject, ""))
+                .is_ok_and(|pattern| pattern.covers(&Method::PUT, &format!("/{}", subject.trim_start_matches('/')), ""))
     };
-    (is_put || field_words(last_segment).iter().any(|word| word == "replace"))
-        && !rules.writes_fhir()
-        && !rules.may_replace.iter().any(covers)
+    (is_put || field_words(last_segment).iter().any(|word| word == "replace")) && !rules.may_replace.iter().any(covers)
 }
 
 /// Returns whether a batch, or the arguments of a general tool, have such a request, or a JSON Patch replaces its whole document.
@@ -64,8 +66,15 @@ pub(crate) fn has_unlisted_replacement(body: &Value, rules: &Rules) -> bool {
     }
 }
 
+/// Returns the name of anything that was not shown whole, and that an update with this `path` and `body` replaces.
+pub(crate) fn find_incomplete<'r>(path: &'r str, body: &'r Value, tokenizer: &Tokenizer) -> Option<&'r str> {
+    find_incomplete_list_in(path, body, tokenizer)
+        .or_else(|| find_incomplete_member(body, tokenizer))
+        .or_else(|| find_incomplete_list_in_mutation(body.member("query")?.as_text()?, tokenizer))
+}
+
 /// Returns the list at the end of a `path` such as `/patients/7/drugs`, if it was not shown whole and `body` takes its place.
-pub(crate) fn find_incomplete_list_in<'p>(path: &'p str, body: &Value, tokenizer: &Tokenizer) -> Option<&'p str> {
+fn find_incomplete_list_in<'p>(path: &'p str, body: &Value, tokenizer: &Tokenizer) -> Option<&'p str> {
     let is_patch = matches!(body, Value::Array(items) if items.first().is_some_and(|item| item.member("op").is_some()));
     let is_member = path.rsplit('/').skip(1).any(has_id);
     Some(field_in_path(path))
@@ -74,14 +83,18 @@ pub(crate) fn find_incomplete_list_in<'p>(path: &'p str, body: &Value, tokenizer
 
 /// Returns the name of a list or an object that was not shown whole, if the `body` of an update replaces or clears it, replaces one
 /// of its items, or selects an item by a position that has moved.
-pub(crate) fn find_incomplete_member<'v>(body: &'v Value, tokenizer: &Tokenizer) -> Option<&'v str> {
+fn find_incomplete_member<'v>(body: &'v Value, tokenizer: &Tokenizer) -> Option<&'v str> {
     let members = match body {
         Value::Array(items) => return items.iter().find_map(|item| find_incomplete_member(item, tokenizer)),
         Value::Object(members) => members,
         _ => return None,
     };
     let (operation, new_value) = (body.member("op").and_then(Value::as_text), body.member("value"));
-    let is_incomplete = |name: &&str| loss_of(name, tokenizer).is_some();
+    // A single value may be replaced although it was hidden.
+    let is_lost = |name: &str, new_value: Option<&Value>| match loss_of(name, tokenizer) {
+        Some(Loss::Unknown) => matches!(new_value, Some(Value::Array(_))),
+        loss => loss.is_some(),
+    };
     let member_in = |path: &'v str| {
         let last_segment = path.rsplit('/').next().unwrap_or_default();
         let is_item = last_segment == "-" || last_segment.parse::<usize>().is_ok();
@@ -92,7 +105,7 @@ pub(crate) fn find_incomplete_member<'v>(body: &'v Value, tokenizer: &Tokenizer)
             _ => operation.is_some() && !is_item,
         };
         shortened_list_in(path, tokenizer)
-            .or(Some(last_name_in(path)).filter(|name| is_replaced && is_incomplete(name)))
+            .or(Some(last_name_in(path)).filter(|name| is_replaced && is_lost(name, new_value)))
     };
     let mut stored_members = members.iter().filter(|(name, _)| !has_conditions(name));
     stored_members.find_map(|(name, value)| match (name.as_str(), value) {
@@ -100,14 +113,60 @@ pub(crate) fn find_incomplete_member<'v>(body: &'v Value, tokenizer: &Tokenizer)
         ("from" | "path" | "valueString", Value::Scalar(path)) => member_in(path.as_str()),
         // These operators of MongoDB do not merge.
         ("$set" | "$unset", Value::Object(fields)) => fields.iter().find_map(|(path, value)| {
-            let name = Some(last_name_in(path)).filter(is_incomplete);
+            let name = Some(last_name_in(path)).filter(|name| is_lost(name, Some(value)));
             name.or(shortened_list_in(path, tokenizer))
                 .or_else(|| find_incomplete_member(value, tokenizer))
         }),
         ("$push" | "$addToSet", _) => None,
-        (name, value) if replaces_member(value) && is_incomplete(&name) => Some(name),
+        (name, value) if replaces_member(value) && is_lost(name, Some(value)) => Some(name),
+        (name, _) if let Some(list) = list_in_form(name).filter(|list| loss_of(list, tokenizer).is_some()) => {
+            Some(list)
+        }
         _ => find_incomplete_member(value, tokenizer),
     })
+}
+
+/// Returns the `drugs` of `drugs[0][dose]` or `patient[drugs][]`, with which a form sends a whole list.
+fn list_in_form(name: &str) -> Option<&str> {
+    let list = name.split_once("[0]").or(name.split_once("[]"))?.0;
+    Some(last_name_in(list))
+}
+
+/// Returns whether a POST to any path is a batch with a PATCH, or a mutation in GraphQL that may change a record.
+pub(crate) fn has_update(body: &Value) -> bool {
+    match body {
+        Value::Array(items) => items.iter().any(has_update),
+        Value::Object(members) => members
+            .iter()
+            .any(|(name, value)| match (name.as_str(), value.as_text()) {
+                ("method", Some(method)) => ["PATCH", "MERGE"]
+                    .iter()
+                    .any(|other| other.eq_ignore_ascii_case(method)),
+                ("query", Some(text)) => is_updating_mutation(text),
+                _ => has_update(value),
+            }),
+        _ => false,
+    }
+}
+
+fn is_updating_mutation(text: &str) -> bool {
+    static FIELD: LazyLock<Regex> = LazyLock::new(|| compile(r"(?-u)(\w{1,128})\s*\("));
+    let is_updating = |field: Captures<'_>| {
+        field_words(&field[1])
+            .iter()
+            .any(|word| UPDATING_WORDS.contains(&&**word))
+    };
+    text.contains("mutation") && FIELD.captures_iter(text).any(is_updating)
+}
+
+/// Returns a list that was not shown whole, if the `text` of such a mutation writes it out, as in `drugs: []`.
+fn find_incomplete_list_in_mutation<'t>(text: &'t str, tokenizer: &Tokenizer) -> Option<&'t str> {
+    static LIST: LazyLock<Regex> = LazyLock::new(|| compile(r"(?-u)[\s,({](\w{1,128})\s*:\s*[\[$]"));
+    let lists = LIST
+        .captures_iter(text)
+        .filter_map(|parts| Some(parts.get(1)?.as_str()));
+    let mut incomplete_lists = lists.filter(|name| loss_of(name, tokenizer) > Some(Loss::Members));
+    incomplete_lists.next().filter(|_| is_updating_mutation(text))
 }
 
 /// Returns whether `value` takes the place of a list or an object, and is not merged into it. Prisma has the operator `set`.

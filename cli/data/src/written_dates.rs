@@ -32,6 +32,8 @@ pub(crate) struct WrittenDates {
     unlisted_field: Option<String>,
     /// The days in statements and their parameters, which another part of the request may pair with a field.
     unpaired_days: BTreeSet<String>,
+    /// The readings of numbers such as `20260301` in other fields. They count only if they were shown.
+    possible_days: BTreeSet<String>,
 }
 
 /// The place of a text in a request.
@@ -57,6 +59,10 @@ impl WrittenDates {
                 .last()
                 .is_some_and(|word| word == "version" || word == "model")
         };
+        if text.len() == "YYYYMMDD".len() && text.bytes().all(|byte| byte.is_ascii_digit()) {
+            self.possible_days
+                .insert(format!("{}-{}-{}", &text[..4], &text[4..6], &text[6..]));
+        }
         for date in rules.dates_in(field, text).into_iter().filter(|_| !is_version()) {
             let label = label_at_end_of(&text[..date.start]).filter(|_| field.is_empty() || may_have_statement(field));
             let name = label.unwrap_or(field);
@@ -161,7 +167,7 @@ impl WrittenDates {
     }
 
     pub(crate) fn days(&self) -> impl Iterator<Item = &str> {
-        self.fields_by_day.keys().map(String::as_str)
+        self.fields_by_day.keys().chain(&self.possible_days).map(String::as_str)
     }
 
     /// Returns a field that has a date although `new_dates` does not list it. It is empty if the write does not name it.

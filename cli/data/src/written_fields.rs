@@ -9,12 +9,12 @@ use symbolon_tokenizer::{
 };
 
 use crate::disguised_stand_ins::{decoded_bytes, has_divided_number};
-use crate::fhir_patches::{patched_resources, replaces_shown_resource};
+use crate::fhir_patches::{is_reading_operation, patched_resources, replaces_shown_resource};
 use crate::named_people::{
     ASSIGNING_OPERATORS, PEOPLE_MAX, Reach, StoredValue, assignments, bound_values, has_parameters,
     has_syntax_of_storing, is_call, may_have_statement, resembles_storing, stored_values, with_bound_values,
 };
-use crate::replaced_members::{find_incomplete_list_in, find_incomplete_member, has_unlisted_replacement};
+use crate::replaced_members::{find_incomplete, has_unlisted_replacement, has_update};
 use crate::update_expressions::updated_attributes;
 use crate::write_conditions::{has_conditions, may_be_abbreviation, reach_of_mutation, widens_selection};
 use crate::write_scripts::{defines_variables, is_write_command, is_write_script, names_in};
@@ -58,7 +58,7 @@ pub(crate) struct UnsafeFields {
     pub(crate) has_disguised_stand_in: bool,
     /// Whether the request replaces a whole record, of which the program has seen only a part.
     pub(crate) replaces_shown_record: bool,
-    /// Whether it does so outside FHIR, and `may_replace` in the rules does not list it.
+    /// Whether it replaces any record, and `may_replace` in the rules does not list it.
     pub(crate) has_unlisted_replacement: bool,
     /// Whether the request may change a record that exists.
     pub(crate) may_update: bool,
@@ -162,18 +162,12 @@ impl<'a> FieldChecker<'a> {
             only_finds_records(path) && !self.found.is_certain_write && !has_write_statement(&document);
         // The parameters of an operation such as `$everything` are no resource.
         self.is_in_read = self.tokenizer.rules().writes_fhir()
-            && field_in_path(path).starts_with('$')
+            && is_reading_operation(field_in_path(path))
             && document
                 .member("resourceType")
                 .is_none_or(|name| name.as_text() == Some("Parameters"));
         self.found.replaces_shown_record |= replaces_shown_resource(&document);
-        self.found.has_unlisted_replacement |= has_unlisted_replacement(&document, self.tokenizer.rules());
-        if self.found.may_update
-            && let Some(name) = find_incomplete_list_in(path, &document, self.tokenizer)
-                .or(find_incomplete_member(&document, self.tokenizer))
-        {
-            self.found.incomplete_member = Some(name.to_owned());
-        }
+        self.check_replacements(path, &document);
         self.check_member(field, &document, false);
         if let Some(field) = self
             .kept_field_among_values(&document)
@@ -187,6 +181,17 @@ impl<'a> FieldChecker<'a> {
             let mut elements = resources.flat_map(|resource| self.tokenizer.kept_elements(resource));
             let element = elements.find(|(_, text)| self.has_stand_in(text));
             self.found.kept_field = self.found.kept_field.take().or(element.map(|(name, _)| name));
+        }
+    }
+
+    /// Notes whether a `document` that is sent to `path` replaces anything that the program has seen only in part.
+    fn check_replacements(&mut self, path: &str, document: &Value) {
+        self.found.has_unlisted_replacement |= has_unlisted_replacement(document, self.tokenizer.rules());
+        self.found.may_update |= has_update(document);
+        if self.found.may_update
+            && let Some(name) = find_incomplete(path, document, self.tokenizer)
+        {
+            self.found.incomplete_member = Some(name.to_owned());
         }
     }
 
@@ -235,6 +240,7 @@ impl<'a> FieldChecker<'a> {
                     && text.as_str().trim_start().starts_with(['{', '['])
                     && let Ok(document) = Value::parse(text.as_str())
                 {
+                    self.check_replacements("", &document);
                     self.check_member(field, &document, true);
                 } else if !(may_have_statement(field) && is_query(text.as_str())) {
                     let is_paired = !self.is_parameter
@@ -392,6 +398,12 @@ impl<'a> FieldChecker<'a> {
             && let Ok(text) = std::str::from_utf8(&bytes)
         {
             self.check_date(field, text);
+            // A transaction has a JSON Patch in this form.
+            if let Ok(patch @ Value::Array(_)) = Value::parse(text) {
+                self.found.may_update = true;
+                self.check_replacements("", &patch);
+                self.check_member("", &patch, true);
+            }
         }
     }
 

@@ -52,7 +52,7 @@ pub(super) struct ToolDataFilter {
 /// A call of a tool whose arguments may have had stand-ins.
 struct Call {
     origin: Origin,
-    /// Whether the tool says that it writes, and has got more than a query.
+    /// Whether the tool or the rules say that it writes, and it has got more than a query.
     is_write: bool,
 }
 
@@ -183,7 +183,7 @@ impl ToolDataFilter {
             let (pending, mut calls) = (self.pending.lock(), self.calls.lock());
             // A call that was denied after this step has no response.
             calls.retain(|other, _| pending.contains_key(other));
-            let is_write = has_write || declares_writes == Some(true) && !has_only_query(arguments);
+            let is_write = has_write || is_listed || declares_writes == Some(true) && !has_only_query(arguments);
             calls.entry(key).or_insert(Call { origin, is_write });
         }
         if written_arguments.is_none() {

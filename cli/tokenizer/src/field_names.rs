@@ -236,9 +236,16 @@ pub(crate) fn is_kept_by_accident(name: &str, rule: &Rule) -> bool {
     let kind_of = |name: &str| kind_by_name(&normalize(name));
     // `Unit #` is a record number.
     let is_number = name.trim_end().ends_with('#') && !rule.field.ends_with('#');
+    let is_code_of_person = || {
+        let owners = ["insurance", "member", "nhs", "passport", "patient", "policy"];
+        normalize(&rule.field) == "code"
+            && normalize(name)
+                .strip_suffix("code")
+                .is_some_and(|owner| owners.contains(&owner))
+    };
     rule.keeps_values()
         && kind_of(&rule.field) == Some("keep")
-        && (is_number || kind_of(name).is_some_and(|kind| kind != "keep"))
+        && (is_number || is_code_of_person() || kind_of(name).is_some_and(|kind| kind != "keep"))
 }
 
 pub(crate) fn kind_by_name(name: &str) -> Option<&'static str> {

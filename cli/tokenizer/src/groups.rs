@@ -38,6 +38,16 @@ pub(crate) fn may_be_other_person(name: &str) -> bool {
         && (name.len() > NAME_BYTES_MAX || !name.contains(char::is_numeric) && !is_part())
 }
 
+/// Returns whether a member is like `donor` or `patientByMotherId`, even if it has no id. A `family_history` is the patient's.
+pub(crate) fn is_other_person(name: &str) -> bool {
+    name.len() <= NAME_BYTES_MAX
+        && !name.is_empty()
+        && !name.to_ascii_lowercase().ends_with("history")
+        && field_words(name)
+            .iter()
+            .any(|word| is_word_for_relative(word) || ["donor", "recipient", "twin"].contains(&word.as_str()))
+}
+
 /// Returns whether a member is like `similar_cases`.
 pub(crate) fn has_similar_cases(name: &str) -> bool {
     ["similar", "comparable"].iter().any(|word| name.starts_with(word))

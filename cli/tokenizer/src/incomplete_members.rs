@@ -11,6 +11,8 @@ const NAMES_MAX: usize = 10_000;
 /// What a list or an object has lost.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Loss {
+    /// Its whole value, which may have been a list or a single one.
+    Unknown,
     /// Some members of an object. A write that merges objects leaves them alone.
     Members,
     /// Some values inside the items of a list, which have kept their positions.
@@ -38,6 +40,8 @@ impl IncompleteMembers {
                 Loss::Values
             }
             (Part::Array { .. }, None) => Loss::Items,
+            (Part::Object(_), None) => Loss::Members,
+            (Part::Removed, None) => Loss::Unknown,
             (Part::Object(_), Some(Value::Object(_))) if has_removed_value(part) => Loss::Members,
             _ => return,
         };

@@ -11,11 +11,11 @@ use crate::field_words::field_words;
 use crate::implied_owners::Evidence;
 use crate::json::{Scalar, Value};
 use crate::keys::KeyVersion;
-use crate::person_fields::is_named_id;
+use crate::person_fields::{is_named_id, single_id};
 use crate::person_ids::is_person_id;
 use crate::place::Place;
 use crate::planner::Planner;
-use crate::rules::{Kind, Rule};
+use crate::rules::{Kind, Rule, Rules};
 
 impl<'a> Planner<'a> {
     /// Returns the rule for people's ids, if the names of the `members` at `place` may be such ids. The sets of earlier
@@ -31,7 +31,9 @@ impl<'a> Planner<'a> {
         let is_whole_answer = place.name.is_empty()
             || (is_wrapper(place.name) || place.name == "result") && !place.is_item && self.path.depth() == 1;
         let is_map = is_whole_answer && self.is_request(Evidence::ListOfPeople)
-            || word_for_keys(place.name).is_some_and(has_people);
+            || word_for_keys(place.name).is_some_and(has_people)
+            // Drugs and wards can be numbered like the people, but do not have ids such as `P001` by chance.
+            || place.has_keys_of_people && members.iter().all(|(key, _)| key.contains(char::is_alphabetic));
         // pandas numbers its rows from zero.
         let is_numbered = || {
             members
@@ -100,24 +102,38 @@ impl<'a> Planner<'a> {
     }
 }
 
-/// Returns the names of the maps among `members` that mostly have the keys of a map such as `patients` beside them.
-pub(crate) fn maps_with_keys_of_people(members: &[(String, Value)]) -> HashSet<String> {
+/// Returns the names of the maps among `members` whose keys are mostly the ids in a map or a list such as `patients` beside them.
+pub(crate) fn maps_with_keys_of_people(members: &[(String, Value)], rules: &Rules) -> HashSet<String> {
     let maps = members.iter().filter_map(|(name, value)| match value {
-        Value::Object(entries) => Some((name, entries)),
+        Value::Object(entries) if !is_group_of_people(name) => Some((name, entries)),
         _ => None,
     });
-    let (people, others): (Vec<_>, Vec<_>) = maps.partition(|(name, _)| is_group_of_people(name));
-    let keys = people
+    let others: Vec<_> = maps.collect();
+    let people = members
         .iter()
-        .flat_map(|(_, entries)| entries.iter().map(|(key, _)| key));
-    let ids: HashSet<&String> = keys.filter(|key| key.contains(char::is_numeric)).collect();
+        .filter(|(name, _)| !others.is_empty() && is_group_of_people(name));
+    let ids = people.flat_map(|(_, people)| ids_among(people, rules));
+    let ids: HashSet<&str> = ids.filter(|id| id.contains(char::is_numeric)).collect();
     let has_same_keys = |entries: &[(String, Value)]| {
-        2 * entries.iter().filter(|(key, _)| ids.contains(key)).count() >= entries.len().max(1)
+        2 * entries.iter().filter(|(key, _)| ids.contains(key.as_str())).count() >= entries.len().max(1)
     };
     let others = others
         .into_iter()
         .filter(|(name, entries)| has_same_keys(entries) && !is_type_of_other_range(name));
     others.map(|(name, _)| name.clone()).collect()
+}
+
+/// Returns the keys of a map of `people`, or the ids in a list of them.
+fn ids_among<'v>(people: &'v Value, rules: &Rules) -> Vec<&'v str> {
+    let id_in = |person: &'v Value| {
+        let Value::Object(fields) = person else { return None };
+        single_id(&fields.iter().find(|(name, _)| rules.name_person(name))?.1)
+    };
+    match people {
+        Value::Object(entries) => entries.iter().map(|(key, _)| key.as_str()).collect(),
+        Value::Array(items) => items.iter().filter_map(id_in).collect(),
+        _ => Vec::new(),
+    }
 }
 
 /// Returns the word that says what the keys of a map are: `patients` for that name or `patientsById`, and `patient` for

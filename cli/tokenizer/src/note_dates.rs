@@ -111,7 +111,7 @@ pub(crate) fn dates_with_month_names(text: &str) -> impl Iterator<Item = NamedDa
         let gap = r"(?:(?:\s|(?u:\xA0)){1,2}|[/-])";
         [
             format!(r"{day}{gap}?(?:of )?{month},?{gap}?(?<year>\d{{4}}|\d\d\b)"),
-            format!(r"\b{month}{gap}{day}(?:,{gap}?|{gap})(?<year>\d{{4}})"),
+            format!(r"\b{month}{gap}(?:the )?{day}(?:,{gap}?|{gap})(?<year>\d{{4}})"),
             format!(r"(?<year>\d{{4}})[/-]{month}[/-](?<day>\d\d?)"),
         ]
         .map(|pattern| crate::compile(&format!("(?i-u){pattern}")))
@@ -138,7 +138,7 @@ pub(crate) fn dates_with_month_names(text: &str) -> impl Iterator<Item = NamedDa
 fn dates_in_digits(text: &str, rules: &Rules) -> impl Iterator<Item = NoteDate> {
     static DATE: LazyLock<Regex> = LazyLock::new(|| {
         crate::compile(concat!(
-            r"(?-u)(?:\d\d?[-./]\d\d?[-./]|\d\d?\. \d\d?\. )(?:19|20)\d\d",
+            r"(?-u)(?:\d\d?[-./]\d\d?[-./]|\d\d?\. \d\d?\. |\d\d? / \d\d? / )(?:19|20)\d\d",
             r"|(?:19|20)\d\d(?:[./]\d\d?[./]\d\d?|-\d-\d\d?|-\d\d-\d\b|(?u:年)\d\d?(?u:月)\d\d?(?u:日))"
         ))
     });
@@ -164,13 +164,14 @@ fn dates_in_digits(text: &str, rules: &Rules) -> impl Iterator<Item = NoteDate> 
     })
 }
 
-/// Returns whether the digits at `range` belong to a dose, a count, a decimal number or a longer series of numbers.
+/// Returns whether the digits at `range` belong to a dose, a count, a time, a decimal number or a longer series of numbers.
 fn is_part_of_number(text: &str, range: Range<usize>) -> bool {
     let (before, date, after) = (&text[..range.start], &text[range.clone()], &text[range.end..]);
     let is_digit = |sign: char| sign.is_ascii_digit();
     date.starts_with(is_digit) && before.strip_suffix('.').unwrap_or(before).ends_with(is_digit)
         || after.strip_prefix('.').unwrap_or(after).starts_with(is_digit)
-        || starts_with_unit(after)
+        || (date.ends_with("00") || date.ends_with("50")) && starts_with_unit(after)
+        || date.contains(char::is_alphabetic) && ["hrs", " hrs", " hours"].iter().any(|unit| after.starts_with(unit))
         || date.ends_with("2000")
             && after
                 .strip_prefix(' ')
@@ -204,7 +205,7 @@ fn introduces_day(before: &str) -> bool {
 fn ends_with_first_day(before: &str) -> bool {
     static FIRST_DAY: LazyLock<Regex> = LazyLock::new(|| {
         crate::compile(&format!(
-            r"(?i)(?:^|[ (])(?:[0-3]?[0-9][./])?[0-3]?[0-9](?:st|nd|rd|th|\.)?(?: (?:of )?{MONTH})?(?:{CONNECTIVE}|, )$"
+            r"(?i)(?:^|[ (])[0-3]?[0-9](?:st|nd|rd|th|\.|/[0-3]?[0-9]|\.[01]?[0-9]\.)?(?: (?:of )?{MONTH})?(?:{CONNECTIVE}|, )$"
         ))
     });
     FIRST_DAY.is_match(before)

@@ -392,7 +392,9 @@ impl<'a> Planner<'a> {
                 .all(|(_, rule)| is_foreign_key(&rule.field) || is_subject_of_record(&rule.field));
         // The people's own records have a birthday, or their id in `id`.
         owners.has_doubtful_names = refers_to_person
-            && (self.rules.name_person("id") || (fields.has_id || !fields.has_usual_name) && has_birthdays());
+            && (self.rules.name_person("id")
+                || (fields.has_id || fields.has_id_of_other_person || !fields.has_usual_name) && has_birthdays()
+                || fields.has_personal_name && !fields.has_usual_name && self.rules.have_name_parts());
         owners.refers_to_patient = owners.has_doubtful_names
             && fields
                 .named_ids

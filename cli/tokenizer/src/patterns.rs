@@ -174,7 +174,7 @@ fn start_of_date_in(text: &str, number: Range<usize>) -> Option<usize> {
 }
 
 /// Finds the values of members such as `"last_name": "White"`, which are names whether they are known or not. The member
-/// can have a list, or an object as pandas and DynamoDB write it. A string also counts in any member that `has_names`. Each
+/// can have a list, or an object as pandas and DynamoDB write it. Any member, attribute or line of YAML that `has_names` counts too. Each
 /// range comes with the offset of that member's value.
 pub(crate) fn find_labelled_names(
     text: &str,
@@ -189,8 +189,12 @@ pub(crate) fn find_labelled_names(
             r#"({name})(?:{colon}|=)({texts}|\{{{inner}\}})|(["'](?:given|family)){colon}({texts})"#
         ))
     });
-    static ANY_MEMBER: LazyLock<Regex> =
-        LazyLock::new(|| crate::compile(&format!(r#"["']([^"'\\\n]{{1,64}})["']\s*:\s*({STRING})"#)));
+    static LABEL: LazyLock<Regex> =
+        LazyLock::new(|| crate::compile(r#"["']([^"'\\\n]{1,64})["']\s*:\s*|(?-u:\b([A-Za-z_]\w{0,63}))="#));
+    static CONTENT: LazyLock<Regex> = LazyLock::new(|| {
+        let inner = format!(r#"(?:{STRING}|[^\[\]{{}}"'])*"#);
+        crate::compile(&format!(r"^(?:{STRING}|\[{inner}\]|\{{{inner}\}})"))
+    });
     static VALUE: LazyLock<Regex> = LazyLock::new(|| crate::compile(&format!(r"({STRING})(\s*:)?")));
     // A word in lower case could be the type in a schema, unless it leads to a name, as in `de la Cruz`.
     static NAME: LazyLock<Regex> = LazyLock::new(|| {
@@ -204,31 +208,43 @@ pub(crate) fn find_labelled_names(
         let fhir_content = member.get(4).filter(|_| is_fhir);
         member.get(2).or(fhir_content)
     });
-    let ruled_members = ANY_MEMBER.captures_iter(text).filter_map(move |member| {
-        let is_found_anyway = || member.get(0).is_some_and(|whole| MEMBER.is_match(whole.as_str()));
-        member.get(2).filter(|_| has_names(&member[1]) && !is_found_anyway())
+    let lines: Vec<_> = find_names_in_yaml(text, &has_names)
+        .take(REPLACEMENTS_MAX + 1)
+        .collect();
+    let ruled_members = LABEL.captures_iter(text).filter_map(move |parts| {
+        let label = parts.get(0).filter(|_| {
+            parts
+                .get(1)
+                .or(parts.get(2))
+                .is_some_and(|name| has_names(name.as_str()))
+        })?;
+        let end = label.end() + CONTENT.find(&text[label.end()..])?.end();
+        (!MEMBER.is_match(&text[label.start()..end])).then_some(label.end()..end)
     });
-    let values = members.chain(ruled_members).flat_map(move |content| {
-        let (start, content) = (content.start(), content.as_str());
-        let is_container = content.starts_with(['{', '[']);
-        let is_schema = content.starts_with('{')
-            && ["type", "description", "title"]
-                .iter()
-                .any(|word| content.contains(word));
-        let strings = VALUE.captures_iter(content).filter(|parts| parts.get(2).is_none());
-        strings.filter_map(move |parts| {
-            let string = parts.get(1)?;
-            let label = content[..string.start()].trim_end_matches([' ', ':', '"', '\'']);
-            // A form has labels and messages for each field, such as "This field is required."
-            let is_phrase = string
-                .as_str()
-                .split(' ')
-                .any(|word| word.len() > 3 && word.starts_with(char::is_lowercase));
-            let is_name =
-                label.ends_with("name") || label.ends_with("Name") || !(is_schema || is_container && is_phrase);
-            is_name.then_some((start, start + string.start() + 1..start + string.end() - 1))
-        })
-    });
+    let values = members
+        .map(|content| content.range())
+        .chain(ruled_members)
+        .flat_map(move |content| {
+            let (start, content) = (content.start, &text[content]);
+            let is_container = content.starts_with(['{', '[']);
+            let is_schema = content.starts_with('{')
+                && ["type", "description", "title"]
+                    .iter()
+                    .any(|word| content.contains(word));
+            let strings = VALUE.captures_iter(content).filter(|parts| parts.get(2).is_none());
+            strings.filter_map(move |parts| {
+                let string = parts.get(1)?;
+                let label = content[..string.start()].trim_end_matches([' ', ':', '"', '\'']);
+                // A form has labels and messages for each field, such as "This field is required."
+                let is_phrase = string
+                    .as_str()
+                    .split(' ')
+                    .any(|word| word.len() > 3 && word.starts_with(char::is_lowercase));
+                let is_name =
+                    label.ends_with("name") || label.ends_with("Name") || !(is_schema || is_container && is_phrase);
+                is_name.then_some((start, start + string.start() + 1..start + string.end() - 1))
+            })
+        });
     // A template has an instruction, such as "Leave empty if unknown".
     let is_sentence = |value: &str| {
         value.split_once(' ').is_some_and(|(verb, rest)| {
@@ -237,7 +253,28 @@ pub(crate) fn find_labelled_names(
     };
     let names =
         values.filter(move |(_, range)| NAME.is_match(&text[range.clone()]) && !is_sentence(&text[range.clone()]));
-    names.take(REPLACEMENTS_MAX + 1)
+    names.chain(lines).take(REPLACEMENTS_MAX + 1)
+}
+
+/// Finds the capitalized words in a line such as `- nachname: Okafor`, if its field `has_names`.
+fn find_names_in_yaml<'t>(
+    text: &'t str,
+    has_names: &'t impl Fn(&str) -> bool,
+) -> impl Iterator<Item = (usize, Range<usize>)> + 't {
+    /// A schema has these in the same place.
+    const TYPES: [&str; 10] = [
+        "Any", "NULL", "NaN", "None", "Optional", "Required", "Str", "String", "TEXT", "Text",
+    ];
+    static LINE: LazyLock<Regex> = LazyLock::new(|| {
+        let word = r"\p{Lu}[\p{L}\p{M}'’-]+[0-9]{0,4}";
+        crate::compile(&format!(r"(?mR)^[ -]*((?-u:\w){{1,64}}): ({word}(?: {word})*)$"))
+    });
+    LINE.captures_iter(text).filter_map(move |line| {
+        let value = line
+            .get(2)
+            .filter(|value| !TYPES.contains(&value.as_str()) && has_names(&line[1]))?;
+        Some((value.start(), value.range()))
+    })
 }
 
 /// Returns whether a program has made `address` from a token, as in `TKN-…@clinic.example`. With another token in place of

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use crate::dates::Shift;
 use crate::envelopes::{has_things, is_named_thing, is_type_wrapper};
 use crate::field_names::{
-    is_foreign_key, is_full_name, is_plain_name, is_subject_of_record, personal_kind, precedes_person,
+    is_foreign_key, is_full_name, is_plain_name, is_subject_of_record, is_word_for_relative, is_word_for_staff,
+    personal_kind, precedes_person,
 };
 use crate::field_words::has_id_abbreviation;
 use crate::flattened_columns::{
@@ -149,6 +150,8 @@ pub(crate) struct PersonFields<'v, 'r> {
     pub(crate) has_id: bool,
     /// Whether the record has a field such as `medication_id`.
     pub(crate) has_id_of_thing: bool,
+    /// Whether it has one such as `kin_id` or `provider_id`, whose name may stand beside it.
+    pub(crate) has_id_of_other_person: bool,
     pub(crate) has_kept_value: bool,
     /// Whether a name may be that of the record's person.
     pub(crate) has_name: bool,
@@ -196,6 +199,7 @@ impl<'v, 'r> PersonFields<'v, 'r> {
             {
                 fields.renamed_id = single_id(value).map(|id| (name, id));
             }
+            fields.has_id_of_other_person = fields.has_id_of_other_person || is_id_of_other_person(name);
             let Some(rule) = rule else {
                 // PHP writes a date as an object.
                 fields.has_birthday |= version == KeyVersion::Two
@@ -431,6 +435,16 @@ fn is_id_of_thing(name: &str) -> bool {
     let stem = ["id", "Id", "ID"].iter().find_map(|end| name.strip_suffix(end));
     stem.is_some_and(|stem| {
         is_named_thing(stem) || Evidence::of_name(stem) == Evidence::Things && !EVENTS.contains(&&*normalize(stem))
+    })
+}
+
+/// Returns whether a field has the id of a relative or of the staff.
+fn is_id_of_other_person(name: &str) -> bool {
+    let stem = ["id", "Id", "ID"].iter().find_map(|end| name.strip_suffix(end));
+    stem.is_some_and(|stem| {
+        let words = ["carer", "contact", "kin", "provider", "witness"];
+        !stem.is_empty()
+            && (is_word_for_relative(stem) || is_word_for_staff(stem) || words.contains(&&*normalize(stem)))
     })
 }
 

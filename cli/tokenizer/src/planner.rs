@@ -17,7 +17,7 @@ use crate::field_names::{
     embedded_subject, has_only_staff, is_word_for_attendees, is_word_for_person, is_word_for_relative,
     looks_like_field_name,
 };
-use crate::groups::{has_similar_cases, is_group, may_be_other_person};
+use crate::groups::{has_similar_cases, is_group, is_other_person, may_be_other_person};
 use crate::implied_owners::{Evidence, ImpliedOwner, people_in_framework};
 use crate::json::{Value, is_identifier};
 use crate::keyed_records::maps_with_keys_of_people;
@@ -401,7 +401,8 @@ impl<'a> Planner<'a> {
                 .into_iter()
                 .chain(id_of_relative),
         );
-        let may_be_somebody = person_fields.has_id && may_be_other_person(place.name);
+        let has_id = person_fields.has_id;
+        let may_be_somebody = || is_other_person(place.name) || has_id && may_be_other_person(place.name);
         let is_page = || {
             let mut kept_members = members
                 .iter()
@@ -425,7 +426,7 @@ impl<'a> Planner<'a> {
                 .any(|(name, value)| name == "type" && value.as_text().is_some_and(has_things));
         let has_name = person_fields.has_name || person_fields.has_birthday;
         let has_doubtful_id = self.has_doubtful_id(&person_fields, place);
-        let (has_id, has_person_field) = (person_fields.has_id, !person_fields.named_ids.is_empty());
+        let has_person_field = !person_fields.named_ids.is_empty();
         let may_be_visit = self.may_be_visit(&members, &person_fields, place);
         let owners = match place.is_fhir {
             true => self.find_owners(person_fields, subject_id.is_some() || place.person.is_some(), None),
@@ -485,10 +486,11 @@ impl<'a> Planner<'a> {
             && (is_wrapped_person || has_subjects(place.name));
         let is_beside_people = !place.is_fhir && members.iter().any(|(name, _)| is_group_of_people(name));
 
-        let maps_by_person = match is_beside_people && self.keys.stores_people() {
-            true => maps_with_keys_of_people(&members),
-            false => Default::default(),
-        };
+        let maps_by_person =
+            match is_beside_people && (self.keys.stores_people() || self.keys.version() == KeyVersion::Two) {
+                true => maps_with_keys_of_people(&members, self.rules),
+                false => Default::default(),
+            };
 
         let is_among_things =
             place.is_among_things || place.is_item && self.outer_owner.as_ref().is_some_and(ImpliedOwner::has_things);
@@ -541,7 +543,7 @@ impl<'a> Planner<'a> {
                 && ((has_things(&name) || name == "expand")
                     && (has_only_staff(place.name)
                         || owners.people.is_empty()
-                            && (may_be_somebody || is_word_for_relative(place.name) || is_group(place.name)))
+                            && (may_be_somebody() || is_word_for_relative(place.name) || is_group(place.name)))
                     || has_similar_cases(&name));
             let is_time_of_response = may_have_own_time
                 && rule.is_some_and(|rule| rule.kind == Kind::Date(Shift::Earlier))
@@ -649,8 +651,20 @@ impl<'a> Planner<'a> {
                 Some(_) => self.plan_element(value, member_place),
                 None => self.plan(value, member_place),
             };
-            if place.has_keys_of_people && self.appearances.len() == start.1 && is_person_id(&name) {
+            if place.has_keys_of_people
+                && self.keys.stores_people()
+                && self.appearances.len() == start.1
+                && is_person_id(&name)
+            {
                 part = Part::record([self.add_person(&name)], part);
+            }
+            // The answer to one query does not describe the people in another.
+            if has_separate_answers
+                && place.name == "data"
+                && member_place.person.is_none()
+                && self.appearances.len() == start.1
+            {
+                part = self.guard_unowned_fields(part, start, None, false);
             }
             // An entry of a map by ids is like an item of a list, and must not depend on the people of the others.
             if !has_field_names && member_place.person.is_none() {
@@ -686,10 +700,11 @@ impl<'a> Planner<'a> {
                     .add_removed(if is_field_name { &name } else { "(unnamed)" });
             }
             match is_known {
-                _ if matches!(part, Part::Removed) && place.is_fhir => {}
+                // A write must not replace what a response has lost.
+                _ if matches!(part, Part::Removed) && place.is_fhir && !(is_known && self.is_response) => {}
                 _ if denies_error && self.fields.len() == field_count && !matches!(part, Part::Empty(_)) => {}
                 true => parts.push((MemberName::Known(name), part)),
-                false => parts.push((self.unknown_member_name(name, field_count), part)),
+                false => parts.push((self.unknown_member_name(name, field_count, place), part)),
             }
         }
         // Its members were planned because a note may repeat their values.
@@ -712,7 +727,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Decides what becomes of the name of a member without a rule, whose fields begin at `first_field`.
-    fn unknown_member_name(&self, name: String, first_field: usize) -> MemberName {
+    fn unknown_member_name(&self, name: String, first_field: usize, place: Place<'_>) -> MemberName {
         const FIELDS_MAX: usize = 100;
         let is_key = |field: &Field| {
             let is_id = matches!(
@@ -731,8 +746,8 @@ impl<'a> Planner<'a> {
             (Some(offset), is_plain) if is_plain || self.keys.version() == KeyVersion::Two => {
                 MemberName::Field(first_field + offset)
             }
-            (_, true) => MemberName::Plain(name),
-            (_, false) => MemberName::Personal(name),
+            (_, true) if !(place.has_keys_of_people && name.contains(char::is_numeric)) => MemberName::Plain(name),
+            _ => MemberName::Personal(name),
         }
     }
 

@@ -138,6 +138,8 @@ fn usual_forms(class: ValueClass, value: &str) -> Vec<String> {
             vec![value.replace('-', "")]
         }
         ValueClass::Birthday => possible_days(value),
+        // A cell can have an extension, or several numbers.
+        ValueClass::Number | ValueClass::Alias if let numbers @ [_, ..] = &*numbers_among(value) => numbers.to_vec(),
         _ => other_forms_of_number(class, value),
     }
 }
@@ -168,6 +170,18 @@ fn is_code(value: &str) -> bool {
         && value
             .bytes()
             .all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit() || b" -".contains(&byte))
+}
+
+/// Returns the digits of each phone number in a `value` such as `608-555-0142 x12` that has more than that.
+fn numbers_among(value: &str) -> Vec<String> {
+    let parts = value.split(|sign: char| sign.is_alphabetic() || ",;".contains(sign));
+    let parts = parts
+        .flat_map(|part| part.split(" / "))
+        .filter(|part| part.len() < value.len());
+    parts
+        .map(digits_of)
+        .filter(|digits| digits.len() >= BARE_DIGITS_MIN)
+        .collect()
 }
 
 /// Returns a number without its punctuation, its padding or its country code.

@@ -201,3 +201,31 @@ fn the_rule_for_the_id_in_a_dbref_applies_to_the_records_that_it_refers_to() {
             .contains("last_name")
     );
 }
+
+#[test]
+fn a_map_beside_the_patients_shows_no_real_id_and_loses_only_the_erased_one() {
+    let person = |id: &str| json!({"patient_id": id, "last_name": "Kern"});
+    let labs = json!({"P007": {"2026-03-15": {"code": "B20"}}, "P008": {"2026-03-15": {"code": "E11"}}});
+    for patients in [
+        json!([person("P007"), person("P008")]),
+        json!({"P007": person("P007"), "P008": person("P008")}),
+    ] {
+        let document = json!({"patients": patients, "labs": labs}).to_string();
+        let mut run = Run::with_keys(rules(FIELDS), true, KeyVersion::Two);
+        run.release("P008");
+        let shown = run.hide(&document);
+        assert!(
+            shown.contains("E11") && !shown.contains("B20") && !shown.contains("P00"),
+            "{shown}"
+        );
+        let shown = Run::with_keys(rules(FIELDS), false, KeyVersion::Two).hide(&document);
+        assert!(shown.contains("B20") && !shown.contains("P00"), "{shown}");
+    }
+}
+
+#[test]
+fn the_code_of_a_patient_or_an_insurance_is_not_kept_like_any_code() {
+    let table = "id,Patient.Code,Insurance.Code,Diagnosis.Code\n7,PC12345,W1234,E11\n";
+    let shown = Run::new("id=person; code=keep").hide(table);
+    assert!(shown.ends_with(",,,E11\n"), "{shown}");
+}

@@ -51,6 +51,12 @@ fn a_date_in_a_note_moves_in_any_usual_format_or_is_removed() {
         ),
         ("", "the 1st to the 3rd of March 2026", "the 1st to the [removed]"),
         ("", "14 Mar 1930 gave insulin; June 5, 2000 steps", ""),
+        ("", "last dose 15 Mar 2030 hrs", ""),
+        (
+            "",
+            "2 tablets until March the 4th, 2026 ng tube; HbA1c 7.2 - 4.3.2026",
+            "2 tablets until DAY ng tube; HbA1c 7.2 - DAY",
+        ),
         ("", "born May 15, 1980", "born _"),
         (
             "",

@@ -70,6 +70,8 @@ fn the_visits_of_a_patients_ward_are_nobodys() {
     for (member, value, is_own) in [
         ("ward", json!({"visits": visits}), false),
         ("household", json!({"visits": visits}), false),
+        ("patientByMotherId", json!({"visits": visits}), false),
+        ("donor", json!({"visits": visits}), false),
         ("similar_cases", visits.clone(), false),
         ("order_group", json!({"orders": visits}), true),
         ("chart", json!({"visits": visits}), true),
@@ -139,5 +141,32 @@ fn a_note_is_removed_if_a_word_can_be_its_surname_or_a_negation() {
     ] {
         let shown = run.json(&json!({"id": 7, "name": "Ana Sin", "note": note}));
         assert_eq!(shown["note"].as_str().map(blank).as_deref(), expected, "{note}");
+    }
+}
+
+#[test]
+fn the_name_of_a_relative_or_a_witness_does_not_let_the_patients_notes_pass() {
+    for (more_fields, heading) in [
+        ("dob=birthday", "kin_id,last_name"),
+        ("dob=birthday", "provider_id,last_name"),
+        ("witness=name; first_name=name", "day,witness"),
+    ] {
+        let mut run = new_run(
+            &format!("patient_id=person; last_name=name; note=text; {more_fields}"),
+            false,
+        );
+        let shown = run.hide(&format!(
+            "patient_id,{heading},note\n7,3,Zebedee,Call if Quill gets worse\n"
+        ));
+        assert!(!shown.contains("Quill"), "{shown}");
+    }
+}
+
+#[test]
+fn a_note_loses_each_number_of_a_cell_with_an_extension_or_two_phones() {
+    for phone in ["608-555-0142 x12", "608-555-0199 / 608-555-0142"] {
+        let mut run = new_run("id=person; name=name; phone=number; note=text", false);
+        let shown = run.json(&json!({"id": 7, "name": "Ann Lee", "phone": phone, "note": "call 6085550142"}));
+        assert!(!shown["note"].as_str().unwrap().contains("0142"), "{shown}");
     }
 }

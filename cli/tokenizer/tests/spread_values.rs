@@ -93,3 +93,29 @@ fn a_highlight_inside_a_name_does_not_hide_it() {
         note
     );
 }
+
+#[test]
+fn a_name_is_found_under_its_ruled_field_in_python_in_yaml_and_in_columns() {
+    let mut run = Run::new("id=person; nachname=name; gender=keep");
+    for (text, expected) in [
+        (
+            "Patient(gender='F', nachname='Okafor')",
+            "Patient(gender='F', nachname='_')",
+        ),
+        (
+            r#"{"nachname":{"0":"Okafor","1":"Lee"}}"#,
+            r#"{"nachname":{"0":"_","1":"_"}}"#,
+        ),
+        (
+            r#"{"patient":{"nachname":"Okafor"}}"#,
+            r#"{"patient":{"nachname":"_"}}"#,
+        ),
+        (
+            "- gender: Female\n  nachname: Okafor\n",
+            "- gender: Female\n  nachname: _\n",
+        ),
+        ("nachname: String", "nachname: String"),
+    ] {
+        assert_eq!(crate::blank(&run.prompt(text)), expected);
+    }
+}

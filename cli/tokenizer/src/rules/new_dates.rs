@@ -75,6 +75,7 @@ impl Rules {
                 .find_iter(text)
                 .flat_map(|date| self.readings_of(date.start(), date.as_str())),
         );
+        dates.sort_by_key(|date| date.start);
         dates
     }
 
@@ -175,7 +176,7 @@ mod tests {
             (
                 "note",
                 "Born March 1, 1980, seen 2.3.2026 and 4 Apr 2026.",
-                "2026-04-04 1980-03-01 2026-03-02",
+                "1980-03-01 2026-03-02 2026-04-04",
             ),
             (
                 "note",
