@@ -342,6 +342,12 @@ async fn a_write_replaces_nothing_that_was_shown_in_part_unless_the_rules_permit
             json!({"query": "mutation { createPatient(drugs: []) { id } }"}),
             false,
         ),
+        ("PATCH $clinic/patients/7/code", json!({"drugs": []}), false),
+        (
+            "POST $clinic/graphql",
+            json!({"query": "mutation { createOrderSet(drugs: []) { id } }"}),
+            false,
+        ),
         ("POST $clinic/replaceOne", json!({"code": "C"}), true),
         (
             "POST $clinic/batch",
@@ -353,7 +359,7 @@ async fn a_write_replaces_nothing_that_was_shown_in_part_unless_the_rules_permit
             json!([{"method": "PUT", "url": "/patients/7/code"}]),
             false,
         ),
-        ("POST $clinic/patients/P7", json!({"drugs": []}), true),
+        ("POST $clinic/patients/P1007", json!({"drugs": []}), true),
         (
             "POST $clinic/updateOne",
             json!({"update": {"$set": {"home": {"code": "C"}}}}),

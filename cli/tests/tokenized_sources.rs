@@ -66,7 +66,7 @@ async fn the_rules_say_whose_records_a_path_returns_and_any_other_is_refused() {
     agent.expect("$clinic/aerzte", ["200", "E11"]);
     api.respond(
         JSON_HEAD,
-        br#"{"liste":[{"id":7,"code":"E11","items":[{"id":7,"code":"B20"}]}]}"#,
+        br#"{"data":[{"id":7,"code":"E11","items":[{"id":7,"code":"B20"}]}],"betten":[{"id":7,"code":"B20"}]}"#,
     );
     let shown = agent.curl("$clinic/Aerzte");
     assert!(shown.contains("E11") && !shown.contains("B20"), "{shown}");

@@ -16,7 +16,7 @@ use symbolon_wire::Code;
 use crate::Origin;
 use crate::api_response::ResponseTokenizer;
 use crate::fhir_patches::selects_by_token;
-use crate::replaced_members::{is_unlisted_replacement, may_update};
+use crate::replaced_members::{is_replaceable, is_unlisted_replacement, may_update};
 use crate::stated_sources::{parameters_in_form, parameters_in_json};
 use crate::{Session, SharedStandIns, named_people};
 
@@ -148,6 +148,7 @@ impl ApiFilter {
         let path = if is_own_path_enough { &origin.path } else { uri.path() };
         self.check_allowed(&head.method, path, &parameters)
             .map_err(|reason| refusal(StatusCode::FORBIDDEN, reason))?;
+        origin.unsafe_fields.is_replaceable = self.session.with_rules(|rules| is_replaceable(path, rules));
         let is_put = head.method == Method::PUT;
         origin.unsafe_fields.has_unlisted_replacement |= self
             .session

@@ -27,8 +27,9 @@ pub(crate) fn patched_resources(request_path: &str, patch: &Value) -> Vec<Value>
 
 /// Returns whether the last `segment` of a path is an operation that stores nothing. Others, such as `$merge`, can.
 pub(crate) fn is_reading_operation(segment: &str) -> bool {
-    const OPERATIONS: &str = "care-gaps collect-data docref document evaluate-measure everything expand export find find-matches \
-                              lastn lookup match member-match meta stats subsumes summary translate validate validate-code";
+    const OPERATIONS: &str = "care-gaps collect-data cql data-requirements docref document evaluate evaluate-measure everything \
+                              expand export find find-matches immds-forecast lastn lookup match member-match meta populate \
+                              stats subsumes summary translate validate validate-code";
     segment
         .strip_prefix('$')
         .is_some_and(|name| OPERATIONS.split(' ').any(|other| other == name))

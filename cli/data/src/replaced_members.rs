@@ -30,23 +30,32 @@ pub(crate) fn may_update(subject: &str) -> bool {
         }
 }
 
-/// Returns whether a `segment` of a path has a token or a digit, and is no version such as `v2`.
+/// Returns whether a `segment` of a path is like `7`, `P1001`, `Patients(7)` or a token, and not like `R4` or `icd10`.
 fn has_id(segment: &str) -> bool {
-    let is_version = segment.len() <= "v10".len() && segment.starts_with('v');
-    segment.contains(char::is_numeric) && !is_version || find_tokens(segment).next().is_some()
+    const DIGITS_MIN: usize = 3;
+    segment.starts_with(char::is_numeric)
+        || segment.matches(char::is_numeric).count() >= DIGITS_MIN
+        || segment.ends_with(')')
+        || find_tokens(segment).next().is_some()
+}
+
+/// Returns whether `may_replace` in the `rules` lists `subject`, a path or a tool.
+pub(crate) fn is_replaceable(subject: &str, rules: &Rules) -> bool {
+    let path = format!("/{}", subject.trim_start_matches('/'));
+    let covers = |entry: &String| {
+        entry == subject
+            || entry
+                .parse::<AllowRule>()
+                .is_ok_and(|pattern| pattern.covers(&Method::PUT, &path, ""))
+    };
+    rules.may_replace.iter().any(covers)
 }
 
 /// Returns whether a request to `subject`, a path or a tool, replaces a whole record although the rules do not
 /// permit that. Its name can say so, as `replaceOne` does.
 pub(crate) fn is_unlisted_replacement(subject: &str, is_put: bool, rules: &Rules) -> bool {
     let last_segment = subject.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
-    let covers = |entry: &String| {
-        entry == subject
-            || entry
-                .parse::<AllowRule>()
-                .is_ok_and(|pattern| pattern.covers(&Method::PUT, &format!("/{}", subject.trim_start_matches('/')), ""))
-    };
-    (is_put || field_words(last_segment).iter().any(|word| word == "replace")) && !rules.may_replace.iter().any(covers)
+    (is_put || field_words(last_segment).iter().any(|word| word == "replace")) && !is_replaceable(subject, rules)
 }
 
 /// Returns whether a batch, or the arguments of a general tool, have such a request, or a JSON Patch replaces its whole document.
@@ -118,6 +127,8 @@ fn find_incomplete_member<'v>(body: &'v Value, tokenizer: &Tokenizer) -> Option<
                 .or_else(|| find_incomplete_member(value, tokenizer))
         }),
         ("$push" | "$addToSet", _) => None,
+        // The path of the operation says what its value replaces.
+        ("value", _) if operation.is_some() && body.member("path").is_some() => None,
         (name, value) if replaces_member(value) && is_lost(name, Some(value)) => Some(name),
         (name, _) if let Some(list) = list_in_form(name).filter(|list| loss_of(list, tokenizer).is_some()) => {
             Some(list)
@@ -151,10 +162,14 @@ pub(crate) fn has_update(body: &Value) -> bool {
 
 fn is_updating_mutation(text: &str) -> bool {
     static FIELD: LazyLock<Regex> = LazyLock::new(|| compile(r"(?-u)(\w{1,128})\s*\("));
+    // `createOrderSet` and `visit_set` change nothing.
     let is_updating = |field: Captures<'_>| {
-        field_words(&field[1])
-            .iter()
-            .any(|word| UPDATING_WORDS.contains(&&**word))
+        let words = field_words(&field[1]);
+        let mut verbs = words
+            .first()
+            .into_iter()
+            .chain(words.last().filter(|word| *word != "set"));
+        verbs.any(|word| UPDATING_WORDS.contains(&&**word))
     };
     text.contains("mutation") && FIELD.captures_iter(text).any(is_updating)
 }
@@ -211,6 +226,6 @@ mod tests {
             .map(may_update)
                 == [true; 5]
         );
-        assert!(["/patients", "/patients/7/visits", "/v1", "create_patient"].map(may_update) == [false; 4]);
+        assert!(["/patients", "/patients/7/visits", "/fhir/R4", "create_patient"].map(may_update) == [false; 4]);
     }
 }

@@ -215,7 +215,9 @@ impl Session {
         }
         if tokenizer.keys().version() == KeyVersion::Two {
             self.check_new_dates(origin, &tokenizer)?;
-            if let Some(name) = &origin.unsafe_fields.incomplete_member {
+            if let Some(name) = &origin.unsafe_fields.incomplete_member
+                && !origin.unsafe_fields.is_replaceable
+            {
                 return Err(usage(format!(
                     "this run has shown '{0}' without some of its values, so this write could delete those or change another item; \
                      add or change single values, or if that loss is acceptable, the user can add may_replace = [\"{0}\"] at the \

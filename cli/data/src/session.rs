@@ -20,7 +20,7 @@ use symbolon_wire::Code;
 
 use crate::people::{DECISION_LIFETIME, People};
 use crate::related_ids::Ids;
-use crate::replaced_members::{is_unlisted_replacement, may_update};
+use crate::replaced_members::{is_replaceable, is_unlisted_replacement, may_update};
 use crate::rule_set::StoredKeys;
 use crate::{Finder, Origin, RuleSet, SharedStandIns, named_people};
 
@@ -208,6 +208,7 @@ impl Session {
         json: &str,
     ) -> Result<String, symbolon_tokenizer::Error> {
         origin.unsafe_fields.may_update = may_update(tool);
+        origin.unsafe_fields.is_replaceable = self.with_rules(|rules| is_replaceable(tool, rules));
         origin.unsafe_fields.has_unlisted_replacement =
             self.with_rules(|rules| is_unlisted_replacement(tool, false, rules));
         let restored = self.restore(origin, |issued| issued.restore_arguments(json))?;

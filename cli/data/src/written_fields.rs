@@ -60,6 +60,8 @@ pub(crate) struct UnsafeFields {
     pub(crate) replaces_shown_record: bool,
     /// Whether it replaces any record, and `may_replace` in the rules does not list it.
     pub(crate) has_unlisted_replacement: bool,
+    /// Whether `may_replace` lists its path or its tool.
+    pub(crate) is_replaceable: bool,
     /// Whether the request may change a record that exists.
     pub(crate) may_update: bool,
     /// A list or an object that the request replaces, although it was not shown whole.

@@ -411,9 +411,7 @@ impl Planner<'_> {
         let is_institution = || INSTITUTIONS.contains(&&*normalize(place.name));
         // The records inside a ward, under any name, may be its patients.
         let is_stated = self.is_request(Evidence::Nobody)
-            && !place.is_in_envelope
-            && !has_subjects(place.name)
-            && !place.is_among_people;
+            && (self.path.depth() == 0 || self.path.depth() == 1 && is_wrapper(place.name) && !place.is_in_envelope);
         self.keys.version() == KeyVersion::Two
             && fields.has_only_plain_id()
             && !fields.has_birthday

@@ -24,8 +24,9 @@ pub(crate) fn is_group(name: &str) -> bool {
 /// Returns whether an object of this `name`, which has an id of its own inside a record, may be another person. No list has
 /// all words for those, so only the usual parts of a record are exempt.
 pub(crate) fn may_be_other_person(name: &str) -> bool {
-    const PARTS: &str = "account case cases chart clinical course courses cycle cycles ehr enrollment group history \
-                         hospitalization plan plans pregnancies pregnancy profile record registration summary therapy timeline";
+    const PARTS: &str = "account case cases chart clinical course courses cycle cycles ehr enrollment group health history \
+                         hospitalization insurance medical plan plans pregnancies pregnancy profile record registration \
+                         summary therapy timeline";
     /// These say nothing, as in `mother_details`.
     const FILLERS: [&str; 4] = ["care", "data", "details", "info"];
     let is_part = || {
@@ -42,7 +43,9 @@ pub(crate) fn may_be_other_person(name: &str) -> bool {
 pub(crate) fn is_other_person(name: &str) -> bool {
     name.len() <= NAME_BYTES_MAX
         && !name.is_empty()
-        && !name.to_ascii_lowercase().ends_with("history")
+        && !field_words(name)
+            .last()
+            .is_some_and(|word| word == "history" || word == "health" || has_things(word))
         && field_words(name)
             .iter()
             .any(|word| is_word_for_relative(word) || ["donor", "recipient", "twin"].contains(&word.as_str()))

@@ -114,8 +114,13 @@ pub(crate) fn maps_with_keys_of_people(members: &[(String, Value)], rules: &Rule
         .filter(|(name, _)| !others.is_empty() && is_group_of_people(name));
     let ids = people.flat_map(|(_, people)| ids_among(people, rules));
     let ids: HashSet<&str> = ids.filter(|id| id.contains(char::is_numeric)).collect();
+    // Things can be numbered like some of the people in a list by chance.
+    let has_map = members
+        .iter()
+        .any(|(name, value)| value.is_object() && is_group_of_people(name));
     let has_same_keys = |entries: &[(String, Value)]| {
-        2 * entries.iter().filter(|(key, _)| ids.contains(key.as_str())).count() >= entries.len().max(1)
+        let same_count = entries.iter().filter(|(key, _)| ids.contains(key.as_str())).count();
+        2 * same_count >= entries.len().max(1) + usize::from(!has_map)
     };
     let others = others
         .into_iter()

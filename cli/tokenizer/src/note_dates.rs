@@ -15,7 +15,7 @@ use crate::units::starts_with_unit;
 
 /// The number of bytes beside a date that can say what it is.
 const CONTEXT_BYTES: usize = 32;
-/// The years of the dates with a month's name. In "14 Mar 1930", the last number is more likely a time of day.
+/// The years with which a date that has a month's name is moved. In "14 Mar 1930", the last number may be a time of day.
 const YEARS: Range<i32> = 1960..2060;
 const MONTH: &str = "(?:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]{0,6}";
 /// What stands between the two ends of a period, or between the days of a list.
@@ -53,27 +53,53 @@ pub(crate) struct NamedDate {
     is_english: bool,
 }
 
+impl NamedDate {
+    /// Returns what may be moved or removed of this date in `text`. A number that may be a result stays.
+    fn in_note(self, text: &str) -> NoteDate {
+        let before_month = &text[self.range.start..self.month.start];
+        let number = before_month.trim_end().trim_end_matches('.');
+        let may_be_result =
+            before_month.ends_with(char::is_whitespace) && number.parse::<u8>().is_ok() && !number.starts_with('0');
+        let (date, after) = (&text[self.range.clone()], &text[self.range.end..]);
+        let next_word = after
+            .strip_prefix(' ')
+            .unwrap_or(after)
+            .split(|sign: char| !sign.is_alphabetic())
+            .next()
+            .unwrap_or_default();
+        let is_year = YEARS.contains(&self.day.year())
+            && !starts_with_unit(after)
+            && !["g", "hours", "hrs"].contains(&next_word)
+            && !(date.ends_with("2000") && next_word.ends_with('s'));
+        let without_year = date.trim_end_matches(|sign: char| sign.is_ascii_digit());
+        let length = match !is_year && without_year.ends_with(char::is_whitespace) {
+            true => without_year.trim_end().trim_end_matches(',').len(),
+            false => date.len(),
+        };
+        NoteDate {
+            range: self.range.start..self.range.start + length,
+            day: is_year.then_some(self.day),
+            month_start: may_be_result.then_some(self.month.start),
+        }
+    }
+}
+
 /// Returns the dates with an English month, and those in digits whose year has four. The `rules` may state whether the day or
 /// the month comes first.
 pub(crate) fn find_note_dates(text: &str, rules: &Rules, count_max: usize) -> Vec<NoteDate> {
     if !text.bytes().any(|byte| byte.is_ascii_digit()) {
         return Vec::new();
     }
-    let named = dates_with_month_names(text).filter(|date| date.is_english && YEARS.contains(&date.day.year()));
-    let named = named.map(|date| {
-        let number = text[date.range.start..date.month.start].strip_suffix(' ');
-        let is_plain = number.is_some_and(|number| number.parse::<u8>().is_ok() && !number.starts_with('0'));
-        NoteDate {
-            range: date.range,
-            day: Some(date.day),
-            month_start: is_plain.then_some(date.month.start),
-        }
-    });
-    let mut dates: Vec<NoteDate> = named
-        .chain(dates_in_digits(text, rules))
+    let named = dates_with_month_names(text).filter(|date| date.is_english);
+    let named = named
         .filter(|date| !is_part_of_number(text, date.range.clone()))
-        .take(count_max)
-        .collect();
+        .map(|date| date.in_note(text));
+    let in_digits = dates_in_digits(text, rules).filter(|date| {
+        // This is a series of doses.
+        let is_round = ["00", "50"].iter().any(|end| text[date.range.clone()].ends_with(end));
+        !(is_part_of_number(text, date.range.clone()) || is_round && starts_with_unit(&text[date.range.end..]))
+    });
+    let mut dates: Vec<NoteDate> = named.chain(in_digits).take(count_max).collect();
     dates.sort_by_key(|date| date.range.start);
     let next_starts: Vec<usize> = dates
         .iter()
@@ -164,18 +190,12 @@ fn dates_in_digits(text: &str, rules: &Rules) -> impl Iterator<Item = NoteDate> 
     })
 }
 
-/// Returns whether the digits at `range` belong to a dose, a count, a time, a decimal number or a longer series of numbers.
+/// Returns whether the digits at `range` belong to a decimal number or a longer series of numbers.
 fn is_part_of_number(text: &str, range: Range<usize>) -> bool {
-    let (before, date, after) = (&text[..range.start], &text[range.clone()], &text[range.end..]);
+    let (before, after) = (&text[..range.start], &text[range.end..]);
     let is_digit = |sign: char| sign.is_ascii_digit();
-    date.starts_with(is_digit) && before.strip_suffix('.').unwrap_or(before).ends_with(is_digit)
+    text[range].starts_with(is_digit) && before.strip_suffix('.').unwrap_or(before).ends_with(is_digit)
         || after.strip_prefix('.').unwrap_or(after).starts_with(is_digit)
-        || (date.ends_with("00") || date.ends_with("50")) && starts_with_unit(after)
-        || date.contains(char::is_alphabetic) && ["hrs", " hrs", " hours"].iter().any(|unit| after.starts_with(unit))
-        || date.ends_with("2000")
-            && after
-                .strip_prefix(' ')
-                .is_some_and(|word| word.starts_with(char::is_alphabetic))
 }
 
 /// Returns whether the date at `range` is in the name of a file or in an id, which would be another's with a moved date.
@@ -205,7 +225,7 @@ fn introduces_day(before: &str) -> bool {
 fn ends_with_first_day(before: &str) -> bool {
     static FIRST_DAY: LazyLock<Regex> = LazyLock::new(|| {
         crate::compile(&format!(
-            r"(?i)(?:^|[ (])[0-3]?[0-9](?:st|nd|rd|th|\.|/[0-3]?[0-9]|\.[01]?[0-9]\.)?(?: (?:of )?{MONTH})?(?:{CONNECTIVE}|, )$"
+            r"(?i)(?:^|[\s(\[;,]|[^0-9]:)[0-3]?[0-9](?:st|nd|rd|th|\.|/[0-3]?[0-9]|\.[01]?[0-9]\.)?(?: (?:of )?{MONTH})?(?:{CONNECTIVE}|, )$"
         ))
     });
     FIRST_DAY.is_match(before)

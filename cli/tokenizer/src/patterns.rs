@@ -7,6 +7,7 @@ use regex::{Captures, Regex};
 
 use crate::REPLACEMENTS_MAX;
 use crate::envelopes::has_things;
+use crate::field_names::{is_word_for_person, precedes_person};
 use crate::field_words::field_words;
 use crate::keys::{KeyVersion, find_tokens};
 use crate::numbers::{check_digit, digits_of};
@@ -191,9 +192,12 @@ pub(crate) fn find_labelled_names(
     });
     static LABEL: LazyLock<Regex> =
         LazyLock::new(|| crate::compile(r#"["']([^"'\\\n]{1,64})["']\s*:\s*|(?-u:\b([A-Za-z_]\w{0,63}))="#));
+    // The members of any other object than a column of pandas have rules of their own.
     static CONTENT: LazyLock<Regex> = LazyLock::new(|| {
-        let inner = format!(r#"(?:{STRING}|[^\[\]{{}}"'])*"#);
-        crate::compile(&format!(r"^(?:{STRING}|\[{inner}\]|\{{{inner}\}})"))
+        let item = format!(r"\s*(?:{STRING}|null|None)\s*,?");
+        crate::compile(&format!(
+            r#"^(?:{STRING}|\[(?:{item})*\s*\]|\{{(?:\s*["']?[0-9]+["']?\s*:{item})*\s*\}})"#
+        ))
     });
     static VALUE: LazyLock<Regex> = LazyLock::new(|| crate::compile(&format!(r"({STRING})(\s*:)?")));
     // A word in lower case could be the type in a schema, unless it leads to a name, as in `de la Cruz`.
@@ -269,10 +273,12 @@ fn find_names_in_yaml<'t>(
         let word = r"\p{Lu}[\p{L}\p{M}'’-]+[0-9]{0,4}";
         crate::compile(&format!(r"(?mR)^[ -]*((?-u:\w){{1,64}}): ({word}(?: {word})*)$"))
     });
+    // In a transcript, "Patient" is the speaker.
+    let is_field = move |label: &str| has_names(label) && !is_word_for_person(label) && !precedes_person(label);
     LINE.captures_iter(text).filter_map(move |line| {
         let value = line
             .get(2)
-            .filter(|value| !TYPES.contains(&value.as_str()) && has_names(&line[1]))?;
+            .filter(|value| !TYPES.contains(&value.as_str()) && is_field(&line[1]))?;
         Some((value.start(), value.range()))
     })
 }

@@ -50,13 +50,27 @@ fn a_date_in_a_note_moves_in_any_usual_format_or_is_removed() {
             "[removed] to March 18; [removed]-3/18",
         ),
         ("", "the 1st to the 3rd of March 2026", "the 1st to the [removed]"),
-        ("", "14 Mar 1930 gave insulin; June 5, 2000 steps", ""),
-        ("", "last dose 15 Mar 2030 hrs", ""),
         (
             "",
-            "2 tablets until March the 4th, 2026 ng tube; HbA1c 7.2 - 4.3.2026",
-            "2 tablets until DAY ng tube; HbA1c 7.2 - DAY",
+            "14 Mar 1930 gave insulin; June 5, 2000 steps",
+            "[removed] 1930 gave insulin; [removed], 2000 steps",
         ),
+        (
+            "",
+            "last dose on 15 Mar 2030 hrs; weight on March 5, 2040 g",
+            "last dose on [removed] 2030 hrs; weight on [removed], 2040 g",
+        ),
+        (
+            "",
+            "2 tablets until March the 4th, 2026 U/A; HbA1c 7.2 - 4.3.2026",
+            "2 tablets until DAY U/A; HbA1c 7.2 - DAY",
+        ),
+        (
+            "",
+            "Pain score 7\nMarch 2026; Stay:10-14.03.2026",
+            "Pain score 7\n[removed]; Stay:10-[removed]",
+        ),
+        ("", "4.3.2026 ng tube", "DAY ng tube"),
         ("", "born May 15, 1980", "born _"),
         (
             "",

@@ -96,7 +96,7 @@ fn a_highlight_inside_a_name_does_not_hide_it() {
 
 #[test]
 fn a_name_is_found_under_its_ruled_field_in_python_in_yaml_and_in_columns() {
-    let mut run = Run::new("id=person; nachname=name; gender=keep");
+    let mut run = Run::new("id=person; nachname=name; patient=name; gender=keep");
     for (text, expected) in [
         (
             "Patient(gender='F', nachname='Okafor')",
@@ -113,6 +113,11 @@ fn a_name_is_found_under_its_ruled_field_in_python_in_yaml_and_in_columns() {
         (
             "- gender: Female\n  nachname: Okafor\n",
             "- gender: Female\n  nachname: _\n",
+        ),
+        ("Patient: Penicillin", "Patient: Penicillin"),
+        (
+            r#"{"patient":{"gender":"Female"}}"#,
+            r#"{"patient":{"gender":"Female"}}"#,
         ),
         ("nachname: String", "nachname: String"),
     ] {

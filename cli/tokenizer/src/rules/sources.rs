@@ -6,6 +6,8 @@ use std::fmt::Write as _;
 
 use serde::Deserialize;
 
+use crate::escapes::unescape;
+
 /// The part of a pattern that stands for a person's id.
 const PERSON: &str = "{person}";
 
@@ -152,7 +154,7 @@ impl Sources {
             return Err("write a path such as /patients/{person}/visits, without a method or a host, or a tool's name");
         }
         let closed_path = path.strip_suffix("/**");
-        let segments = segments_of(closed_path.unwrap_or(path)).map(Segment::parse);
+        let segments = segments_of(closed_path.unwrap_or(path)).map(|segment| Segment::parse(&unescape(segment)));
         let segments = segments.collect::<Result<Vec<_>, _>>()?;
         let parse_parameter = |parameter: &str| {
             let (name, value) = parameter.split_once('=').unwrap_or((parameter, "*"));
