@@ -99,7 +99,11 @@ pub(crate) fn find_note_dates(text: &str, rules: &Rules, count_max: usize) -> Ve
         let is_round = ["00", "50"].iter().any(|end| text[date.range.clone()].ends_with(end));
         !(is_part_of_number(text, date.range.clone()) || is_round && starts_with_unit(&text[date.range.end..]))
     });
-    let mut dates: Vec<NoteDate> = named.chain(in_digits).take(count_max).collect();
+    let mut dates: Vec<NoteDate> = named
+        .chain(in_digits)
+        .chain(periods_within_month(text))
+        .take(count_max)
+        .collect();
     dates.sort_by_key(|date| date.range.start);
     let next_starts: Vec<usize> = dates
         .iter()
@@ -159,6 +163,19 @@ pub(crate) fn dates_with_month_names(text: &str) -> impl Iterator<Item = NamedDa
     ORDERS
         .iter()
         .flat_map(move |order| order.captures_iter(text).filter_map(read))
+}
+
+/// Returns the periods such as `March 14-18, 2026`.
+fn periods_within_month(text: &str) -> impl Iterator<Item = NoteDate> {
+    static PERIOD: LazyLock<Regex> = LazyLock::new(|| {
+        let day = "[0-3]?[0-9](?:st|nd|rd|th)?";
+        crate::compile(&format!(
+            r"(?i)(?-u:\b)({MONTH})\.? {day}{CONNECTIVE}{day},? (?:19|20)[0-9][0-9](?-u:\b)"
+        ))
+    });
+    let is_month = |parts: &Captures<'_>| day_of(&format!("1 {} 2000", &parts[1]), None).is_some();
+    let periods = PERIOD.captures_iter(text).filter(is_month);
+    periods.filter_map(|parts| Some(NoteDate::uncertain(parts.get(0)?.range())))
 }
 
 fn dates_in_digits(text: &str, rules: &Rules) -> impl Iterator<Item = NoteDate> {

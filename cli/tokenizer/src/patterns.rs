@@ -77,7 +77,7 @@ pub(crate) fn find_patterns(text: &str, version: KeyVersion, are_known: impl Fn(
         .filter(|email| !is_escape(email) && !is_shorthand(email.as_str()) && !has_token_as_user(email.as_str()));
     let emails = emails.take(REPLACEMENTS_MAX + 1);
     let mut findings: Vec<Finding> = emails
-        .map(|email| finding(without_opening(text, email.range()), Kind::Id))
+        .map(|email| finding(without_opening(text, without_negation(text, email.range())), Kind::Id))
         .collect();
     // East Asian keyboards type digits, hyphens and spaces in full width.
     let folded = text
@@ -307,6 +307,17 @@ fn is_shorthand(address: &str) -> bool {
     ending.is_some_and(|ending| !["Com", "Org", "Net", "Edu", "Gov"].contains(&ending.as_str()))
 }
 
+/// Returns the `range` of an email address without the next sentence's first word, as in `Seen@clinic.No chest pain`.
+fn without_negation(text: &str, range: Range<usize>) -> Range<usize> {
+    const WORDS: &str = "Denied Denies Neg Negative Never Nil No Non None Not Without";
+    match text[range.clone()].rsplit_once('.') {
+        Some((start, word)) if WORDS.split(' ').any(|other| other == word) && text[range.end..].starts_with(' ') => {
+            range.start..range.start + start.len()
+        }
+        _ => range,
+    }
+}
+
 /// Returns the `range` of an email address without what opens it in `N'ada@example.org'` or `_ada@example.org_`.
 fn without_opening(text: &str, range: Range<usize>) -> Range<usize> {
     let (address, after) = (&text[range.clone()], &text[range.end..]);
@@ -406,7 +417,15 @@ fn could_be_measurements(number: &str) -> bool {
         && number
             .bytes()
             .all(|byte| byte.is_ascii_digit() || b" -/.".contains(&byte))
-        && digits_of(number).len() < 13
+        && (digits_of(number).len() < 13 || is_series(number))
+}
+
+/// Returns whether `number` is like the weights `3250 3300 3410 3525`, which can have the check digit of a card by chance.
+fn is_series(number: &str) -> bool {
+    let values: Option<Vec<u32>> = number.split(' ').map(|group| group.parse().ok()).collect();
+    let values = values.unwrap_or_default();
+    let ends = values.iter().min().zip(values.iter().max());
+    ends.is_some_and(|(least, greatest)| least < greatest && greatest - least <= least / 5)
 }
 
 /// Returns whether a number without a label could be something else, such as doses or the number of an invoice.

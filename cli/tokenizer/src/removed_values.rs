@@ -37,6 +37,7 @@ impl Planner<'_> {
                         (!scalar.canonical().contains(char::is_numeric) && is_heading_of_name(name))
                             .then_some(Kind::Name)
                     })
+                    .or_else(|| is_named_relative(name, scalar.canonical()).then_some(Kind::Name))
                     .or_else(|| {
                         kind_of_parent(names[1]).filter(|kind| {
                             is_label_of_item(&normalize(name))
@@ -131,22 +132,39 @@ fn kind_by_ending(name: &str) -> Option<Kind> {
     };
     let is_name = PARTS.split(' ').any(|part| ends_with_word(stem, part))
         || GENERAL_PARTS.iter().any(|part| ends_with_word(stem, part)) && !is_of_other();
+    // `toxicity` is no place.
+    let is_place = || {
+        ["postalcode", "postcode", "town"]
+            .iter()
+            .any(|end| ends_with_word(name, end))
+            || ["city", "village", "zip"]
+                .iter()
+                .any(|end| ends_with_word(name, end) && field_words(name).last().is_some_and(|word| word == end))
+    };
     is_name
         .then_some(Kind::Name)
-        .or(ends_with_word(name, "town").then_some(Kind::Alias))
+        .or_else(|| is_place().then_some(Kind::Alias))
 }
 
 /// Returns whether a field is like `Last Name (Legal)`, `Familienname` or `spouse_name`.
 fn is_heading_of_name(name: &str) -> bool {
     const SURNAMES: &str = "achternaam apellido apellidos cognome familienname familyname famname geburtsname lastname lastnm lstnm \
-                            maidenname namefamily namelast secondname sname sobrenome surname zuname";
+                            maidenname namefamily namelast namemaiden secondname sname sobrenome surname zuname";
     const ADDITIONS: [&str; 7] = ["", "atbirth", "birth", "current", "legal", "maiden", "previous"];
     let letters = normalize(name);
     let is_surname = |word| letters.strip_prefix(word).is_some_and(|rest| ADDITIONS.contains(&rest));
     let owner = letters.strip_suffix("name").unwrap_or_default();
     SURNAMES.split(' ').any(is_surname)
-        || owner == "emergencycontact"
+        || ["emergencycontact", "guarantor", "nextofkin", "nok"].contains(&owner)
         || !owner.is_empty() && is_word_for_relative(owner)
+}
+
+/// Returns whether a field such as `spouse` has a `value` like "Ann Lee", and no answer such as "married".
+fn is_named_relative(name: &str, value: &str) -> bool {
+    let is_name = |word: &str| word.starts_with(char::is_uppercase) && !word.contains(char::is_numeric);
+    value.contains(' ')
+        && value.split(' ').all(is_name)
+        && ["emergencycontact", "nextofkin", "nok", "spouse"].contains(&&*normalize(name))
 }
 
 /// Returns whether the value of an unknown field is probably a phone number, an address or a record number.

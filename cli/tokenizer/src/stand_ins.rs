@@ -176,6 +176,10 @@ impl<'a> StandInWriter<'a> {
                 self.note_removal(NoticeKind::DoubtfulMember, name.printable().unwrap_or("(unnamed)"));
             }
             rendered.extend(match (name, value, part) {
+                (MemberName::Plain(name), Some(value), _) if self.has_full_name_of_owner(name) => {
+                    self.tokenizer.notices.add(NoticeKind::ValueAsName, "(unnamed)");
+                    Some((self.identifier(name, StandInKind::Token), value))
+                }
                 (MemberName::Plain(name), Some(value), _) => {
                     let name = self.hide_echoes(name);
                     name.map_err(|kind| self.note_removal(kind, "(unnamed)"))

@@ -71,6 +71,11 @@ fn a_date_in_a_note_moves_in_any_usual_format_or_is_removed() {
             "Pain score 7\n[removed]; Stay:10-[removed]",
         ),
         ("", "4.3.2026 ng tube", "DAY ng tube"),
+        (
+            "",
+            "Stay March 14-18, 2026; Trisomy 21. June 2024",
+            "Stay [removed]; Trisomy 21. [removed]",
+        ),
         ("", "born May 15, 1980", "born _"),
         (
             "",

@@ -170,3 +170,40 @@ fn a_note_loses_each_number_of_a_cell_with_an_extension_or_two_phones() {
         assert!(!shown["note"].as_str().unwrap().contains("0142"), "{shown}");
     }
 }
+
+#[test]
+fn a_note_keeps_its_series_and_its_negation_and_loses_the_values_of_removed_columns() {
+    for (note, expected) in [
+        ("weights 3250 3300 3410 3525 g", "weights 3250 3300 3410 3525 g"),
+        ("Seen@clinic.No chest pain", "_.No chest pain"),
+        (
+            "nee Kowalczyk, Wolverhampton, wife Edith. Severe",
+            "nee _, _, wife _. Severe",
+        ),
+    ] {
+        let record = json!({"id": 7, "name": "Ann Lee", "name_maiden": "Kowalczyk", "home_city": "Wolverhampton", "spouse": "Edith Lee", "toxicity": "Severe", "note": note});
+        let shown = new_run("id=person; name=name; note=text", false).json(&record);
+        assert_eq!(blank(shown["note"].as_str().unwrap()), expected);
+    }
+}
+
+#[test]
+fn a_member_that_is_named_after_its_person_gets_a_token() {
+    let file = json!({"code": "pdf"});
+    let record = json!({"id": 7, "name": "Ann Ward", "files": {"Ward_Ann_MRI.pdf": file, "ward_round": file}});
+    let shown = new_run("id=person; name=name; code=keep", false).hide(&record.to_string());
+    assert!(
+        !shown.contains("Ann") && shown.contains("ward_round") && shown.matches("pdf").count() == 2,
+        "{shown}"
+    );
+}
+
+#[test]
+fn a_death_that_does_not_apply_is_not_masked() {
+    for (code, is_masked) in [("NA", false), ("not-asked", false), ("unknown", true)] {
+        let reason = json!({"extension": [{"url": "urn:reason", "valueCode": code}]});
+        let patient = json!({"resourceType": "Patient", "id": "7", "_deceasedDateTime": reason});
+        let shown = Run::with_keys(Rules::parse(FHIR_RULES).unwrap(), false, KeyVersion::Two).json(&patient);
+        assert_eq!(shown["_deceasedDateTime"].is_object(), is_masked, "{code}");
+    }
+}

@@ -615,9 +615,11 @@ fn has_exposure_risk(resource: &Value) -> bool {
     matches!(resource.member("extension"), Some(Value::Array(extensions)) if extensions.iter().any(is_risk))
 }
 
-/// Returns whether the extensions of a `primitive` say that it cannot have a value, as a living patient's day of death.
+/// Returns whether the extensions of a `primitive` say that it may have no value at all, as a living patient's day of death.
 pub(crate) fn is_not_applicable(primitive: &Value) -> bool {
-    let says_so = |extension: &Value| text_of(extension, "valueCode") == Some("not-applicable");
+    // With `masked` in their place, these would say that there is one.
+    const CODES: [&str; 5] = ["NA", "NASK", "not-applicable", "not-asked", "not-performed"];
+    let says_so = |extension: &Value| text_of(extension, "valueCode").is_some_and(|code| CODES.contains(&code));
     matches!(primitive.member("extension"), Some(Value::Array(extensions)) if extensions.iter().any(says_so))
 }
 
