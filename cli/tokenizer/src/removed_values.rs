@@ -159,9 +159,15 @@ fn is_heading_of_name(name: &str) -> bool {
         || !owner.is_empty() && is_word_for_relative(owner)
 }
 
-/// Returns whether a field such as `spouse` has a `value` like "Ann Lee", and no answer such as "married".
+/// Returns whether a field such as `spouse` has a `value` like "Ann Lee", and no answer such as "Never Married".
 fn is_named_relative(name: &str, value: &str) -> bool {
-    let is_name = |word: &str| word.starts_with(char::is_uppercase) && !word.contains(char::is_numeric);
+    let is_name = |word: &str| {
+        word.starts_with(char::is_uppercase)
+            && !word.contains(char::is_numeric)
+            && !["never", "no", "none", "not"]
+                .iter()
+                .any(|other| other.eq_ignore_ascii_case(word))
+    };
     value.contains(' ')
         && value.split(' ').all(is_name)
         && ["emergencycontact", "nextofkin", "nok", "spouse"].contains(&&*normalize(name))
