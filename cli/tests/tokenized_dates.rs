@@ -72,6 +72,12 @@ async fn a_date_is_stored_only_in_a_listed_field() {
         ),
         ("visits/list", json!({"filter": {"admitted": "2026-03-15"}}), "200"),
         ("waiting/list", json!({"admitted": "2026-03-15"}), "403"),
+        ("visits", json!({"note": "seen 2026\u{2011}03\u{2011}15"}), "403"),
+        (
+            "db",
+            json!({"sql": "DELETE FROM visits WHERE EXTRACT(MONTH FROM admitted) = 7"}),
+            "403",
+        ),
         ("visits/2026-03-15", json!({}), "403"),
         ("visits?admitted_lt=180000000", json!({}), "403"),
         ("visits?admitted__isnull=1", json!({}), "200"),
@@ -264,6 +270,7 @@ async fn a_fhir_resource_is_not_written_back_with_its_moved_dates() {
     );
     agent.expect("-X PUT --json @body.json $clinic/Condition/new-one", ["200", "OK"]);
     agent.expect("-X PUT --json @body.json $clinic/Condition/c1", ["403", "may_replace"]);
+    agent.expect("--json @body.json $clinic/update", ["403", "may_replace"]);
     let search = address.replace('/', "?_id=");
     agent.expect(
         &format!("-X PUT --json @body.json $clinic/{search}"),
@@ -348,6 +355,17 @@ async fn a_write_replaces_nothing_that_was_shown_in_part_unless_the_rules_permit
             json!({"query": "mutation { createOrderSet(drugs: []) { id } }"}),
             false,
         ),
+        (
+            "POST $clinic/batch",
+            json!({"defaults": {"method": "PUT"}, "requests": []}),
+            true,
+        ),
+        (
+            "POST $clinic/_bulk_docs",
+            json!({"docs": [{"_id": "a", "_rev": "1-b"}]}),
+            true,
+        ),
+        ("POST $clinic/patients?on_conflict=id", json!({"drugs": []}), true),
         ("POST $clinic/replaceOne", json!({"code": "C"}), true),
         (
             "POST $clinic/batch",

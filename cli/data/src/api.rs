@@ -133,7 +133,7 @@ impl ApiFilter {
         // Unlike POST, these methods never search.
         origin.unsafe_fields.notes.are_stored = matches!(head.method, Method::PUT | Method::PATCH);
         origin.unsafe_fields.is_certain_write = head.method != Method::POST;
-        origin.unsafe_fields.may_update = head.method != Method::POST || may_update(&origin.path);
+        origin.unsafe_fields.may_update = head.method != Method::POST || may_update(&origin.path) || is_upsert(head);
         origin.unsafe_fields.replaces_shown_record =
             head.method == Method::PUT && selects_by_token(&head.uri.to_string());
         self.session.check_no_prompt(&origin.path, &body).map_err(forbidden)?;
@@ -360,6 +360,17 @@ impl ApiFilter {
         }
         Ok(restored.into())
     }
+}
+
+/// Returns whether a POST asks PostgREST to update the rows that exist.
+fn is_upsert(head: &request::Parts) -> bool {
+    let mut preferences = head
+        .headers
+        .get_all("prefer")
+        .iter()
+        .filter_map(|value| value.to_str().ok());
+    preferences.any(|preference| preference.contains("merge-duplicates"))
+        || head.uri.query().is_some_and(|query| query.contains("on_conflict="))
 }
 
 /// Removes the parameter that repeats the token of a link from a request, and returns the token.

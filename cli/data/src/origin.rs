@@ -277,7 +277,9 @@ impl Origin {
                 && !is_name_token(restored.stand_in())
                 && (!is_address || restored.stand_in().parse::<PersonToken>().is_ok())
         };
-        let is_word = (is_address || !id.contains(char::is_numeric))
+        // An API can have operators that are not known, as in `isdistinct.7`, and take 0 for everybody.
+        let may_be_condition = id == "0" || id.contains(['.', '(', '{', ':']);
+        let is_word = (is_address || may_be_condition || !id.contains(char::is_numeric))
             && !self.restored.iter().any(was_shown_as_id)
             && tokenizer.person_with(id).is_none();
         tokenizer.keys().version() == KeyVersion::Two && id != OTHER_PEOPLE && (is_word || self.has_other_key)

@@ -55,24 +55,57 @@ pub(crate) fn is_replaceable(subject: &str, rules: &Rules) -> bool {
 /// permit that. Its name can say so, as `replaceOne` does.
 pub(crate) fn is_unlisted_replacement(subject: &str, is_put: bool, rules: &Rules) -> bool {
     let last_segment = subject.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
-    (is_put || field_words(last_segment).iter().any(|word| word == "replace")) && !is_replaceable(subject, rules)
+    (is_put
+        || field_words(last_segment)
+            .iter()
+            .any(|word| ["overwrite", "put", "replace"].contains(&&**word)))
+        && !is_replaceable(subject, rules)
 }
 
 /// Returns whether a batch, or the arguments of a general tool, have such a request, or a JSON Patch replaces its whole document.
 pub(crate) fn has_unlisted_replacement(body: &Value, rules: &Rules) -> bool {
     let text = |name: &str| body.member(name)?.as_text();
-    let address = || ["url", "path", "relative_url", "endpoint"].into_iter().find_map(text);
+    let address = || {
+        ["url", "uri", "path", "relative_url", "relativeUrl", "endpoint"]
+            .into_iter()
+            .find_map(text)
+    };
+    let is_put = || {
+        ["method", "httpMethod"]
+            .into_iter()
+            .filter_map(text)
+            .any(|method| method.eq_ignore_ascii_case("PUT"))
+    };
     match body {
         Value::Array(items) => items.iter().any(|item| has_unlisted_replacement(item, rules)),
-        _ if text("method").is_some_and(|method| method.eq_ignore_ascii_case("PUT"))
-            && let Some(address) = address() =>
-        {
-            is_unlisted_replacement(address.split('?').next().unwrap_or(address), true, rules)
+        // The defaults of a batch have no address.
+        _ if is_put() => {
+            address().is_none_or(|address| !is_replaceable(address.split('?').next().unwrap_or(address), rules))
         }
         _ if text("path") == Some("") && matches!(text("op"), Some("add" | "replace")) => true,
         Value::Object(members) => members.iter().any(|(_, value)| has_unlisted_replacement(value, rules)),
         _ => false,
     }
+}
+
+/// Returns whether `value` has an object that `is_record`.
+pub(crate) fn has_record(value: &Value, is_record: fn(&Value) -> bool) -> bool {
+    match value {
+        Value::Array(items) => items.iter().any(|item| has_record(item, is_record)),
+        Value::Object(members) => is_record(value) || members.iter().any(|(_, value)| has_record(value, is_record)),
+        _ => false,
+    }
+}
+
+/// Returns whether `object` is a FHIR resource with the id that it was shown with.
+pub(crate) fn is_shown_resource(object: &Value) -> bool {
+    let id = object.member("id").and_then(Value::as_text);
+    object.member("resourceType").is_some() && id.is_some_and(|id| find_tokens(id).next().is_some())
+}
+
+/// Returns whether `object` is the next revision of a document in CouchDB, which replaces the earlier one.
+pub(crate) fn is_revision(object: &Value) -> bool {
+    object.member("_id").is_some() && object.member("_rev").is_some() && object.member("_deleted").is_none()
 }
 
 /// Returns the name of anything that was not shown whole, and that an update with this `path` and `body` replaces.

@@ -148,7 +148,7 @@ impl Session {
                 "a PUT replaces the whole resource, so it would delete the real dates and the elements that the rules remove; \
                  change single elements with PATCH",
             )),
-            KeyVersion::Two if found.has_unlisted_replacement => Err(usage(format!(
+            KeyVersion::Two if found.has_unlisted_replacement && !found.is_replaceable => Err(usage(format!(
                 "this write replaces a whole record, so it would delete the real dates and the fields that the rules remove; change \
                  single fields with PATCH, or if it loses nothing, the user can list its path or its tool at the top of the rules of {}, \
                  as in may_replace = [\"/visits/*/status\"]",

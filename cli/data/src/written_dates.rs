@@ -53,6 +53,10 @@ impl WrittenDates {
             field,
             is_paired,
         } = *place;
+        // Models write dates with the hyphens and the spaces that prevent a line break.
+        let text = &*text
+            .replace(['\u{2010}', '\u{2011}', '\u{2012}', '\u{2013}'], "-")
+            .replace(['\u{a0}', '\u{2009}', '\u{202f}'], " ");
         // The versions of APIs, of code systems and of models are dates.
         let is_version = || {
             field_words(field)
@@ -128,9 +132,23 @@ impl WrittenDates {
         }
     }
 
-    /// Notes the numbers in a `statement` that follow a field for dates, as in `day LIKE '2026-03%'`.
+    /// Notes the numbers in a `statement` that follow a field for dates, as in `day LIKE '2026-03%'`, and the functions
+    /// that take a part of such a field.
     pub(crate) fn add_conditions(&mut self, rules: &Rules, statement: &str) {
         static NUMBER: LazyLock<Regex> = LazyLock::new(|| compile(r"(?-u)\b\d{4}[\w:.+-]*"));
+        static PART_OF_DATE: LazyLock<Regex> = LazyLock::new(|| {
+            compile(
+                r"(?i-u)\b(?:date_?format|date_?part|date_trunc|extract|month|strftime|to_char)\s*\(((?u:[^()]){0,100})\)|(\w{1,64})::(?:text|varchar)",
+            )
+        });
+        let arguments = PART_OF_DATE
+            .captures_iter(statement)
+            .filter_map(|parts| parts.get(1).or(parts.get(2)));
+        let mut names =
+            arguments.flat_map(|text| text.as_str().split(|sign: char| !sign.is_alphanumeric() && sign != '_'));
+        if let Some(field) = names.find(|name| rules.have_date_in(name) && !rules.accept_dates_in(name)) {
+            self.unlisted_field.get_or_insert_with(|| field.to_owned());
+        }
         for number in NUMBER.find_iter(statement) {
             let before = &statement[..number.start()];
             // The end of a date such as 03/15/2026 is no number of its own.

@@ -14,7 +14,9 @@ use crate::named_people::{
     ASSIGNING_OPERATORS, PEOPLE_MAX, Reach, StoredValue, assignments, bound_values, has_parameters,
     has_syntax_of_storing, is_call, may_have_statement, resembles_storing, stored_values, with_bound_values,
 };
-use crate::replaced_members::{find_incomplete, has_unlisted_replacement, has_update};
+use crate::replaced_members::{
+    find_incomplete, has_record, has_unlisted_replacement, has_update, is_revision, is_shown_resource,
+};
 use crate::update_expressions::updated_attributes;
 use crate::write_conditions::{has_conditions, may_be_abbreviation, reach_of_mutation, widens_selection};
 use crate::write_scripts::{defines_variables, is_write_command, is_write_script, names_in};
@@ -190,6 +192,9 @@ impl<'a> FieldChecker<'a> {
     fn check_replacements(&mut self, path: &str, document: &Value) {
         self.found.has_unlisted_replacement |= has_unlisted_replacement(document, self.tokenizer.rules());
         self.found.may_update |= has_update(document);
+        // Unlike a PATCH, a POST or a tool does not say that it merges.
+        self.found.has_unlisted_replacement |= !self.found.is_certain_write
+            && (has_record(document, is_revision) || self.found.may_update && has_record(document, is_shown_resource));
         if self.found.may_update
             && let Some(name) = find_incomplete(path, document, self.tokenizer)
         {

@@ -46,9 +46,20 @@ pub(crate) fn is_other_person(name: &str) -> bool {
         && !field_words(name)
             .last()
             .is_some_and(|word| word == "history" || word == "health" || has_things(word))
-        && field_words(name)
-            .iter()
-            .any(|word| is_word_for_relative(word) || ["donor", "recipient", "twin"].contains(&word.as_str()))
+        && field_words(name).iter().any(|word| {
+            is_word_for_relative(word)
+                || [
+                    "donor",
+                    "duplicate",
+                    "duplicates",
+                    "merged",
+                    "recipient",
+                    "roommate",
+                    "roommates",
+                    "twin",
+                ]
+                .contains(&word.as_str())
+        })
 }
 
 /// Returns whether a member is like `similar_cases`.

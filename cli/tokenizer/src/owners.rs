@@ -13,7 +13,7 @@ use crate::field_names::{
     has_only_staff, is_foreign_key, is_full_name, is_other_role, is_plain_name, is_subject_of_record,
     is_word_for_patient, is_word_for_person, is_word_for_relative, kind_of_people, precedes_person,
 };
-use crate::groups::is_group;
+use crate::groups::{is_group, is_other_person};
 use crate::implied_owners::{Evidence, ImpliedOwner};
 use crate::json::{Value, is_identifier};
 use crate::keys::KeyVersion;
@@ -459,12 +459,18 @@ impl<'a> Planner<'a> {
         ids.map(|id| self.add_person(id)).collect()
     }
 
-    /// Returns the stored person who may be a relative: one with an `id` and a surname at `place`, in somebody's record.
+    /// Returns the stored person who may be a relative: one with an `id` and a surname or a role such as `donor`, in somebody's record.
     /// No list has all words for relatives, so only those for staff are exempt.
     pub(crate) fn add_possible_relative(&mut self, fields: &PersonFields<'_, '_>, place: Place<'_>) -> Option<usize> {
         let (id, rule) = fields.own_ids.first().filter(|_| fields.has_only_plain_id())?;
         // No drug has a person's UUID by chance, so any name suffices.
-        (fields.has_personal_name || fields.has_name && !is_named_id(&rule.field)).then_some(())?;
+        (fields.has_personal_name
+            || fields.has_name && !is_named_id(&rule.field)
+            || fields.has_kept_value
+                && place.person.is_some()
+                && self.keys.version() == KeyVersion::Two
+                && is_other_person(place.name))
+        .then_some(())?;
         let is_inside_record = place.person.is_some() && !place.is_fhir && !is_role_at_work(place.name);
         (is_inside_record && self.keys.stores_people() && is_person_id(id)).then(|| self.add_person(id))
     }

@@ -36,6 +36,7 @@ fn an_erasure_removes_its_person_from_a_map_or_a_batch_and_nobody_else() {
         json!([{"id": 9, "last_name": "Lee", "mother": {"id": 7, "last_name": "Kern", "code": "B20"}}, other]),
         json!([{"patient_id": [{"id": 7, "value": "Ann Kern"}], "code": "B20"}, other]),
         json!([{"patient_id": [{"id": 7, "value": "KERN, ANN"}], "code": "B20"}, other]),
+        json!([{"id": 9, "last_name": "Lee", "roommates": [{"id": 7, "code": "B20"}]}, other]),
         json!([{"patient_id": [{"id": 7, "value": "李明"}], "code": "B20"}, other]),
         json!([{"id": 9, "last_name": "Lee", "donor_details": {"id": 7, "visits": [{"id": 2, "code": "B20"}]}}, other]),
         json!([{"id": 9, "last_name": "Lee", "next_of_kin": {"id": 7, "visits": [{"id": 2, "code": "B20"}]}}, other]),

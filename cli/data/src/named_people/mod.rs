@@ -286,6 +286,7 @@ fn is_widening_setting(name: &str, value: &str) -> bool {
     let is_setting = |word: &String| SETTINGS.contains(&&**word);
     match &*words {
         [word] if word == "or" => true,
+        [word] if ["exclude", "invert", "negate", "omit"].contains(&&**word) => ["1", "true"].contains(&value),
         [word] if word == "include" => includes_others(value),
         [word, _, ..] if word == "include" && ["1", "true"].contains(&value) => selects_others(name),
         // `type=OR` can be the theatre too, and is then only too careful.
@@ -466,7 +467,8 @@ fn are_flags(members: &[(String, Value)]) -> bool {
 
 /// Returns whether `value` is a pattern, a range, a comparison or a placeholder, and so stands for any number of people.
 fn selects_many(value: &str) -> bool {
-    ["all", "any", "true", "false", "-1"].contains(&value)
+    ["all", "any", "between", "like", "true", "false", "-1"].contains(&value)
+        || value.starts_with("not ")
         || value.starts_with(['!', '<', '>'])
         || value.ends_with('%')
         || ["*", "..", " TO "].iter().any(|signs| value.contains(signs))

@@ -305,6 +305,8 @@ fn a_condition_inside_a_computation_or_beside_a_flag_selects_others() {
         (r#"{"sql":"SELECT * FROM v WHERE 2 + v.patient_id = 7"}"#, "7 "),
         (r#"{"sql":"SELECT * FROM v WHERE patient_id = 7 + 2"}"#, "7 "),
         (r#"{"patient_id":7,"include_family":true}"#, "7 "),
+        (r#"{"patient_id":7,"omit":"true"}"#, "7 "),
+        (r#"{"patient_id":["not in",[7]]}"#, " 7"),
         (r#"{"patient_id":7,"include_family_members":true}"#, "7 "),
         (r#"{"patient_id":7,"include_family_history":true}"#, "7"),
     ] {
