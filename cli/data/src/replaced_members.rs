@@ -88,7 +88,7 @@ pub(crate) fn has_unlisted_replacement(body: &Value, rules: &Rules) -> bool {
     }
 }
 
-/// Returns whether `value` has an object that `is_record`.
+/// Returns whether `is_record` is true for any object in `value`, at any depth.
 pub(crate) fn has_record(value: &Value, is_record: fn(&Value) -> bool) -> bool {
     match value {
         Value::Array(items) => items.iter().any(|item| has_record(item, is_record)),

@@ -495,8 +495,8 @@ impl StandInWriter<'_> {
         findings.extend(dates);
     }
 
-    /// Returns the dates in other formats than ISO's that are not among the `findings`. They are moved and written in that
-    /// format, so that a write which repeats one is recognized, or else removed.
+    /// Returns the dates in other formats than ISO's that are not among the `findings`. Each is removed, or moved and written
+    /// as an ISO date, which is the only form that the check for repeated notes recognizes.
     fn find_other_dates(&self, text: &str, findings: &[Finding], person: &Person, kind: Kind) -> Vec<Finding> {
         let mut dates = find_note_dates(text, &self.tokenizer.rules, REPLACEMENTS_MAX + 1);
         let starts: HashSet<usize> = dates.iter().map(|date| date.range.start).collect();

@@ -29,7 +29,7 @@ impl IncompleteMembers {
         Self(Recent::new(NAMES_MAX))
     }
 
-    /// Notes what the member `name` has lost, if its `part` is a list or an object. It is shown as `value`.
+    /// Notes what the member `name` has lost of its `part`. It is shown as `value`, or not at all.
     pub(crate) fn remember(&mut self, name: &str, part: &Part, value: Option<&Value>) {
         let loss = match (part, value) {
             (Part::Required(part, _) | Part::Record(_, part) | Part::Doubtful(part), _) => {

@@ -108,7 +108,7 @@ struct Entry {
     kind: SourceKind,
 }
 
-/// The entries for one path or tool.
+/// A path or a tool, with the entries that differ only in their parameters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Source {
     segments: Vec<Segment>,
