@@ -308,6 +308,19 @@ async fn a_node_that_cannot_catch_up_does_not_outweigh_the_refusals_of_current_o
 }
 
 #[tokio::test]
+async fn a_secret_is_reported_missing_while_other_writes_continue() {
+    let (cluster, client) = cluster_with_secret(3).await;
+    cluster.all_behave(|node| node.grows_log = true);
+    let error = client.get("prod/missing", None, "test").await.unwrap_err();
+    assert_eq!(error.code, Code::NotFound, "{error}");
+    let read_count: usize = (1..=3).map(|node| cluster.count(node, "read")).sum();
+    assert!(
+        read_count <= 6,
+        "two rounds are enough, but the nodes got {read_count} reads"
+    );
+}
+
+#[tokio::test]
 async fn a_lower_version_is_never_accepted() {
     let (cluster, client) = cluster_with_secret(3).await;
     let before = cluster.log.lock().unwrap().index;

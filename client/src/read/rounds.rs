@@ -251,6 +251,23 @@ impl ReadOperation<'_> {
         }
     }
 
+    /// Returns whether at least t nodes have caught up with an earlier round and refuse alike, and none answers otherwise.
+    /// One of them has each write that was acknowledged before the read began. While other writes continue, their log
+    /// indices may never be equal.
+    fn is_refusal_settled(&self, requests: &EncodedRequests, collected: &CollectedReplies) -> bool {
+        let failures = collected.failures.iter();
+        let refusals: Vec<(Code, u64)> = failures
+            .filter_map(|(_, failure)| as_request_rejection(failure))
+            .collect();
+        requests.min_index > 0
+            && collected.replies.is_empty()
+            && refusals.len() >= self.client.threshold()
+            && refusals
+                .iter()
+                .all(|(_, state_index)| *state_index >= requests.min_index)
+            && refusals.array_windows().all(|[first, second]| first.0 == second.0)
+    }
+
     /// Ends this attempt (round) at reading a secret, when no node is left to ask and fewer than t nodes agree.
     fn give_up(&mut self, requests: &EncodedRequests, collected: &mut CollectedReplies) -> Result<RoundResult, Error> {
         let highest_index = highest_state_index(collected);
@@ -261,7 +278,7 @@ impl ReadOperation<'_> {
         let has_stale_refusal = refusals
             .map(|(_, state_index)| state_index)
             .any(|state_index| state_index != 0 && state_index < highest_index);
-        if has_stale_refusal && highest_index > requests.min_index {
+        if has_stale_refusal && highest_index > requests.min_index && !self.is_refusal_settled(requests, collected) {
             return Ok(self.lagging_result(collected));
         }
         if self.should_request_unproven(collected) {

@@ -34,6 +34,8 @@ pub struct Behaviour {
     pub wrong_body: bool,
     /// Whether the node omits the stored version from read replies that should include it.
     pub no_body: bool,
+    /// Whether the log grows before each read, as it does while others write.
+    pub grows_log: bool,
     /// The error with which the node responds to reads that request the stored version.
     pub refuse_bodies: Option<v1::Error>,
     /// The client key that the node signs its read replies for, instead of the real one.

@@ -339,6 +339,9 @@ impl FakeNode {
         if matches!(kind, Kind::Status(_)) && behaviour.lookup_time_ms.is_some() {
             return None;
         }
+        if behaviour.grows_log && matches!(kind, Kind::Read(_)) {
+            self.log.lock().unwrap().index += 1;
+        }
         let Some(upto) = self.catch_up(min_index, behaviour) else {
             return Some((refusal(Code::NotFresh, "not caught up", 0), None));
         };
