@@ -484,3 +484,28 @@ async fn a_removed_parent_and_a_removed_list_are_reported() {
         "records that were left out: tariffs",
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_column_of_names_is_not_taken_for_ids_and_a_transposed_table_is_refused() {
+    let world = World::with_a_bot().await;
+    for (name, table) in [
+        (
+            "people.csv",
+            "patient_id,first_name,last_name,dob\n7,Ann,Lee,1980-05-15\n",
+        ),
+        ("visits.csv", "patient,diagnosis\nAnn Lee,B20\n"),
+        (
+            "turned.csv",
+            "patient_id,7,8\nfirst_name,Ann,Eve\nlast_name,Lee,Ray\ndob,1980-05-15,1961-03-04\n",
+        ),
+    ] {
+        fs::write(world.path(name), table).unwrap();
+    }
+    world.expect_exit(
+        0,
+        "(symbolon data add both people.csv visits.csv --yes 2>&1 || true) | grep patient=name &&
+        symbolon data add names visits.csv --yes && symbolon data add ids people.csv --yes &&
+        (symbolon data add ids visits.csv --replace --yes 2>&1 || true) | grep patient=name &&
+        (symbolon data hide ids turned.csv 2>&1 || true) | grep 'a field on each line'",
+    );
+}

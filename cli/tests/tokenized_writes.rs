@@ -711,3 +711,36 @@ async fn a_rule_with_a_parent_holds_for_writes_and_a_patch_copies_only_kept_valu
     assert!(!agent.curl("-L --max-redirs 1 $clinic/visits").contains("407 "));
     assert!(api.take_requests().contains("GET /visits/ "));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_number_is_written_only_if_it_turns_back_or_its_field_is_listed() {
+    let world = World::with_rule_set("--key prod/clinic --rule phone=number --rule fax=number").await;
+    world.expect_exit(
+        0,
+        r#"(echo 'new_numbers = ["fax"]'; symbolon get data/research/rules --reveal) | symbolon put data/research/rules -"#,
+    );
+    let (api, agent) = start_writer(&world);
+    api.respond(JSON_HEAD, br#"{"id":"7","name":"Smith","phone":"1-617-555-0142"}"#);
+    let record = agent.curl("$clinic/patients/7");
+    let phone = after(&record, r#""phone":""#);
+    api.take_requests();
+    let patch = |field: &str, number: &str| format!(r#"-X PATCH --json '{{"{field}":"{number}"}}' $clinic/patients/7"#);
+    for write in [
+        patch("phone", "(617) 555-0177"),
+        "-d phone=6175550177 $clinic/patients".to_owned(),
+        r#"--json '{"sql":"UPDATE patients SET phone = 6175550177"}' $clinic/query"#.to_owned(),
+        r#"--json '{"sql":"UPDATE patients SET phone = ?","params":["6175550177"]}' $clinic/query"#.to_owned(),
+    ] {
+        agent.expect(&write, ["403", "new_numbers"]);
+    }
+    agent.expect(&patch("fax", &phone[2..]), ["400", "symbolon"]);
+    assert_eq!(api.take_requests(), "");
+
+    agent.expect(&patch("phone", phone), ["200", "phone"]);
+    assert!(api.take_requests().contains("1-617-555-0142"));
+    agent.expect(&patch("fax", "(617) 555-0177"), ["200", "phone"]);
+    agent.expect(
+        r#"--json '{"phone":"6175550177"}' $clinic/patients/search"#,
+        ["200", "phone"],
+    );
+}

@@ -414,6 +414,7 @@ fn announce_changes(existing: &Rules, rules: &Rules) {
         ("plain", existing.plain != rules.plain),
         ("writes", existing.writes != rules.writes),
         ("new_dates", existing.new_dates != rules.new_dates),
+        ("new_numbers", existing.new_numbers != rules.new_numbers),
         ("may_replace", existing.may_replace != rules.may_replace),
         ("[sources]", existing.sources != rules.sources),
         ("whole_events", existing.has_whole_events != rules.has_whole_events),

@@ -36,6 +36,7 @@ mod write_scripts;
 mod written_dates;
 mod written_fields;
 mod written_notes;
+mod written_numbers;
 mod written_paths;
 mod written_statements;
 

@@ -278,7 +278,7 @@ impl Origin {
                 && (!is_address || restored.stand_in().parse::<PersonToken>().is_ok())
         };
         // An API can have operators that are not known, as in `isdistinct.7`, and take 0 for everybody.
-        let may_be_condition = id == "0" || id.contains(['.', '(', '{', ':']);
+        let may_be_condition = id == "0" || id.contains(['.', '(', '{', ':']) || is_comparison_or_range(id);
         let is_word = (is_address || may_be_condition || !id.contains(char::is_numeric))
             && !self.restored.iter().any(was_shown_as_id)
             && tokenizer.person_with(id).is_none();
@@ -307,6 +307,17 @@ impl Origin {
             ..Self::default()
         }
     }
+}
+
+/// Returns whether `text` is like `gt7` or `1-100`.
+fn is_comparison_or_range(text: &str) -> bool {
+    const OPERATORS: [&str; 9] = ["ge", "gt", "gte", "le", "lt", "lte", "ne", "neq", "not"];
+    let (start, end) = text.split_at(text.trim_end_matches(char::is_numeric).len());
+    // An id with two parts usually has leading zeros, or a year.
+    let number = |digits: &str| digits.parse::<u64>().ok().filter(|number| number.to_string() == digits);
+    let bounds = start.strip_suffix('-').and_then(number).zip(number(end));
+    OPERATORS.contains(&start.trim_end_matches(['-', '_']))
+        || bounds.is_some_and(|(first, last)| first < last && first < 1000)
 }
 
 /// Returns whether a path or a tool such as `/patients/stats` returns figures about its people, and not their records.
@@ -367,6 +378,15 @@ mod tests {
                 "{path}"
             );
         }
+    }
+
+    #[test]
+    fn a_comparison_and_a_range_are_no_ids() {
+        assert_eq!(["gt7", "ne-7", "1-100"].map(is_comparison_or_range), [true; 3]);
+        assert_eq!(
+            ["7", "P1001", "12-0345", "2026-3104", "90-12"].map(is_comparison_or_range),
+            [false; 5]
+        );
     }
 
     #[test]

@@ -7,7 +7,7 @@ use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::output::{printable, say};
 use symbolon_tokenizer::field_names::{is_word_for_patient, may_have_other_ids, precedes_person, refers_to_subject};
 use symbolon_tokenizer::proposal::{Guess, PersonQuestion, Sample, SampleField};
-use symbolon_tokenizer::{FieldList, Rule, Rules, field_words, is_general_key};
+use symbolon_tokenizer::{FieldList, Rule, Rules, is_common_field, is_general_key};
 
 use crate::RuleSet;
 
@@ -65,12 +65,20 @@ pub(crate) fn add_proposed_rules(sample: &mut Sample, rules: &mut Rules, own_rul
             name.eq_ignore_ascii_case("id")
                 && matches!(guess, Guess::Kind(kind) if is_token_person(kind) || kind == "id")
         });
+    let is_person = |guess: &Guess| matches!(guess, Guess::Kind(kind) if kind.starts_with("person"));
+    let has_person_ids = earlier_rules.iter().any(Rule::names_person)
+        || guesses
+            .iter()
+            .any(|(_, field, guess)| is_person(guess) && !field.has_names());
     let mut unknown_fields = Vec::new();
     for (name, field, guess) in guesses {
         let kind = match guess {
             Guess::Unknown => {
                 unknown_fields.push(field);
                 continue;
+            }
+            Guess::Kind(kind) if kind.starts_with("person") && has_person_ids && field.has_names() => {
+                choose_person_or_name(&name)?
             }
             Guess::Kind(kind) if kind == "id integer" && has_token_ids => "id".to_owned(),
             Guess::Kind(kind) => kind,
@@ -195,18 +203,12 @@ pub(crate) fn add_record_forms(
     let assumed = rules.record_forms.learn(&sample.forms, general_key.as_deref(), is_new);
     let (assumed, own_fields) = (assumed.names(), rules.record_forms.person.names());
     let path = rule_set.path("rules");
-    let is_common = |field: &str| {
-        const WORDS: &str = "active category code created description modified name note notes status type updated";
-        field_words(field)
-            .iter()
-            .any(|word| WORDS.split(' ').any(|common| common == word))
-    };
     // Until now, the records of such a file were taken for people, and their copies may be in use.
     let resembles_people = |fields: &Vec<&str>| {
         fields.iter().any(|field| field.eq_ignore_ascii_case("name"))
             && fields
                 .iter()
-                .any(|field| own_fields.contains(field) && !is_common(field))
+                .any(|field| own_fields.contains(field) && !is_common_field(field))
             && fields.iter().any(|field| assumed.contains(field))
     };
     let mut new_forms = rules
@@ -291,6 +293,20 @@ fn choose_person(sample: &Sample, question: &PersonQuestion, rules: &Rules) -> R
     Err(usage("it is unclear whose records these are")
         .because(format!("{reason}: {}", names.join(", ")))
         .next(next))
+}
+
+/// Returns the kind of a `field` that is named like a person field, but has names, while another one has ids.
+fn choose_person_or_name(field: &str) -> Result<String, Error> {
+    let (field, kinds) = (printable(field), ["name", "person"].map(str::to_owned));
+    let question = format!("Does {field} have a name, or the same id as the other person fields");
+    if let Some(kind) = ask(&question, &kinds)?.and_then(|position| kinds.get(position)) {
+        return Ok(kind.clone());
+    }
+    Err(usage(format!("it is unclear whether {field} has people's names or their ids"))
+        .because("if it is taken for an id, erasing a person by their real id leaves these records")
+        .next(format!(
+            "add --rule '{field}=name', and the person's id to these records; or if it has their ids, --rule '{field}=person'"
+        )))
 }
 
 fn choose_date_format(field: &str, kinds: &[String]) -> Result<String, Error> {

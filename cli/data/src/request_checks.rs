@@ -215,6 +215,15 @@ impl Session {
         }
         if tokenizer.keys().version() == KeyVersion::Two {
             self.check_new_dates(origin, &tokenizer)?;
+            if let Some(field) = &origin.unsafe_fields.with_unlisted_number {
+                return Err(usage(format!(
+                    "the number in '{0}' is none that this run has given out, and the stand-in of another run would be stored as real; \
+                     fetch the record again and send its number unchanged, or if such numbers are real, the user can add \
+                     new_numbers = [\"{0}\"] at the top of the rules of {1}",
+                    printable(field),
+                    self.rule_set()
+                )));
+            }
             if let Some(name) = &origin.unsafe_fields.incomplete_member
                 && !origin.unsafe_fields.is_replaceable
             {

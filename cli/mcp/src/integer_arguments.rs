@@ -122,7 +122,7 @@ fn accept_strings(schema: &mut Value) -> bool {
                 > 0
         }
         Value::Object(members) => match members.get_mut("type") {
-            Some(Value::Array(names)) if names.iter().any(|name| name == "integer") => {
+            Some(Value::Array(names)) if names.iter().any(|name| name == "integer" || name == "number") => {
                 names.push("string".into());
                 true
             }
@@ -130,7 +130,7 @@ fn accept_strings(schema: &mut Value) -> bool {
                 *name = json!([name.take(), "string"]);
                 true
             }
-            _ => ["items", "anyOf"]
+            _ => ["items", "anyOf", "oneOf", "allOf"]
                 .iter()
                 .any(|name| members.get_mut(*name).is_some_and(accept_strings)),
         },
@@ -141,6 +141,17 @@ fn accept_strings(schema: &mut Value) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_number_that_may_be_null_takes_a_token() {
+        for mut schema in [
+            json!({"type": ["number", "null"]}),
+            json!({"oneOf": [{"type": "integer"}, {"type": "null"}]}),
+            json!({"allOf": [{"type": "integer"}]}),
+        ] {
+            assert!(accept_strings(&mut schema) && schema.to_string().contains("string"));
+        }
+    }
 
     #[test]
     fn a_restored_id_gets_the_type_that_its_tool_asks_for() {

@@ -310,7 +310,7 @@ impl TableStart {
                 row.line_break
             },
         };
-        if table.id_columns.is_empty() && has_fields_in_first_column(&text[first_row..], separator, score) {
+        if matches!(*table.id_columns, [] | [0]) && has_fields_in_first_column(&text[first_row..], separator, score) {
             return Err(Error::TransposedTable);
         }
         if table.has_record_in(&text[first_row..start], &text[length..]) {

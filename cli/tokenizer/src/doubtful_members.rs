@@ -7,13 +7,17 @@ use crate::document::{Document, Field, MemberName, Part};
 use crate::envelopes::{NAME_BYTES_MAX, is_field_of_outcome, is_group_of_people, is_type_of_other_range};
 use crate::field_names::{embedded_subject, has_own_ids};
 use crate::field_words::field_words;
+use crate::groups::{is_group, is_other_person, may_be_other_person};
 use crate::implied_owners::Evidence;
 use crate::json::Value;
-use crate::keys::PersonToken;
+use crate::keys::{KeyVersion, PersonToken};
+use crate::name_owners::is_role_at_work;
 use crate::notices::NoticeKind;
 use crate::person_fields::PersonFields;
+use crate::person_ids::is_person_id;
 use crate::place::Place;
 use crate::planner::Planner;
+use crate::record_forms::field_names;
 use crate::rules::normalize;
 use crate::tokenizer::Tokenizer;
 use crate::value_classes::ValueClass;
@@ -119,6 +123,33 @@ impl Planner<'_> {
     /// Returns whether the object at `place` has such a name, and an `id` that nothing confirms as a stored person's.
     pub(crate) fn has_doubtful_id(&self, fields: &PersonFields<'_, '_>, place: Place<'_>) -> bool {
         place.may_be_no_person && fields.has_only_plain_id() && !fields.has_birthday && !fields.has_unclaimed_patient()
+    }
+
+    /// Returns the `id` of an object inside a record that has no name, but may be another of the people: it is under a
+    /// word such as `donor`, or under an unknown one with only fields of a person's record.
+    pub(crate) fn id_of_nameless_person<'v>(
+        &self,
+        members: &[(String, Value)],
+        fields: &PersonFields<'v, '_>,
+        place: Place<'_>,
+    ) -> Option<&'v str> {
+        let (id, _) = fields
+            .own_ids
+            .first()
+            .filter(|_| place.has_certain_person && !place.is_fhir)?;
+        let has_form_of_person = || {
+            may_be_other_person(place.name)
+                && !is_group(place.name)
+                && self.rules.record_forms.fit_only_person(&field_names(members).collect())
+        };
+        (self.keys.version() == KeyVersion::Two
+            && fields.has_only_plain_id()
+            && !(fields.has_name || fields.has_birthday)
+            && (fields.has_kept_value || members.iter().any(|(name, _)| self.rules.have_note_in(name)))
+            && is_person_id(id)
+            && !is_role_at_work(place.name)
+            && (is_other_person(place.name) || has_form_of_person()))
+        .then_some(*id)
     }
 
     /// Returns whether the object at `place` is like an insurance, and would be somebody's only because of its `member`.

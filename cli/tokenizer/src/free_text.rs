@@ -10,7 +10,6 @@ use crate::dates::{Shift, begins_with_last_day, find_all_iso_dates, find_iso_dat
 use crate::document::Field;
 use crate::escapes::unescape;
 use crate::field_names::personal_kind;
-use crate::field_words::field_words;
 use crate::json::is_number;
 use crate::keys::{KeyVersion, Person, PersonToken, is_integer_stand_in};
 use crate::known_values::{AMBIGUOUS_ID, KnownValues};
@@ -22,7 +21,7 @@ use crate::patterns::{could_be_amount, find_labelled_names, find_patterns, is_nu
 use crate::related_people::RelatedPerson;
 use crate::rules::{Kind, PersonForm};
 use crate::stand_ins::StandInWriter;
-use crate::text::{Finding, Replacement, disjoint, find_through_escapes, splice, widen, words};
+use crate::text::{Finding, Replacement, disjoint, find_through_escapes, splice, widen};
 use crate::tokenizer::{LARGE_DOCUMENT_FIELDS, StandInKind};
 use crate::{Error, REPLACEMENTS_MAX, TEXT_BYTES_MAX};
 
@@ -436,25 +435,6 @@ impl StandInWriter<'_> {
                 .is_some_and(|rule| !rule.keeps_values() && !rule.is_free_text())
         };
         member_name_before(before).is_some_and(|name| has_rule(name) || has_rule(name.trim_end_matches('s')))
-    }
-
-    /// Returns whether the name of a `member`, such as `Ann_Jones.pdf`, has two words of the name of its record's person. One
-    /// could be a field such as `ward`.
-    pub(crate) fn has_full_name_of_owner(&self, member: &str) -> bool {
-        let Some(owner) = self.owners.first() else { return false };
-        let known = self
-            .tokenizer
-            .known_values
-            .of_person(self.tokenizer.token_for_values(*owner));
-        known.is_some_and(|known| {
-            let member_words = field_words(member);
-            let is_in_name = |word: &&String| word.len() > 1 && known.names().flat_map(words).any(|own| own == *word);
-            let mut own_words = member_words.iter().filter(is_in_name);
-            member_words.len() > 1
-                && own_words
-                    .next()
-                    .is_some_and(|first| own_words.any(|other| other != first))
-        })
     }
 
     /// Replaces the values that were sent in place of stand-ins.

@@ -32,7 +32,9 @@ pub(crate) fn may_be_other_person(name: &str) -> bool {
     let is_part = || {
         let words = field_words(name);
         let last_word = words.iter().rfind(|word| !FILLERS.contains(&word.as_str()));
-        !words.iter().any(|word| is_word_for_relative(word))
+        !words
+            .iter()
+            .any(|word| is_word_for_relative(word) || ["index", "linked", "related"].contains(&&**word))
             && last_word.is_none_or(|word| PARTS.split(' ').any(|other| other == word) || has_things(word))
     };
     !(name.is_empty() || is_wrapper(name) || has_things(name) || is_named_thing(name) || is_word_for_any_record(name))

@@ -325,9 +325,16 @@ impl Person {
 
     /// Returns the token for a value of the kind `name` or `alias`.
     pub fn alias(&self, value: &str) -> String {
+        self.alias_with(&mut None, value)
+    }
+
+    /// Does the same, and reuses or replaces the `latest` prepared key.
+    pub(crate) fn alias_with(&self, latest: &mut Option<(PersonToken, TagKey)>, value: &str) -> String {
+        latest.take_if(|(token, _)| *token != self.token);
+        let (_, key) = latest.get_or_insert_with(|| (self.token, TagKey::new(&self.key)));
         with_letters(
-            format!("{}-", self.token),
-            tag(&TagKey::new(&self.key), "alias", value),
+            [PREFIX, self.token.letters(), "-"].concat(),
+            tag(key, "alias", value),
             ALIAS_LETTERS,
         )
     }

@@ -60,8 +60,12 @@ impl EarlierNames {
     /// Continues after a text of this `length`, which has these `findings`.
     pub(crate) fn advance(&mut self, length: usize, findings: &[Finding]) {
         self.distances.values_mut().for_each(|distance| *distance += length);
+        // A birthday that many people share must not keep all of them near.
+        let mut ranges = HashSet::new();
         let named = findings.iter().filter_map(|finding| match &finding.replacement {
-            Replacement::Field(_, Some(person)) => Some((person.token(), length.saturating_sub(finding.range.end))),
+            Replacement::Field(_, Some(person)) if ranges.insert(&finding.range) => {
+                Some((person.token(), length.saturating_sub(finding.range.end)))
+            }
             _ => None,
         });
         self.distances

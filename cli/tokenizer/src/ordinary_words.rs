@@ -115,7 +115,20 @@ const PLACEHOLDERS: [&str; 20] = [
 ];
 
 /// The words that stand for the name of a newborn or for an address, if there are several of them and no others.
-const DESCRIPTIONS: &str = "baby boy care female girl home infant male newborn nursing residential twin";
+const DESCRIPTIONS: [&str; 12] = [
+    "baby",
+    "boy",
+    "care",
+    "female",
+    "girl",
+    "home",
+    "infant",
+    "male",
+    "newborn",
+    "nursing",
+    "residential",
+    "twin",
+];
 /// The words for "not" and "without" in other languages that are names too, at least with other accents or a capital.
 const NEGATIONS: [&str; 12] = [
     "Chưa", "Không", "chưa", "kein", "không", "nie", "non", "não", "pas", "sans", "sem", "sin",
@@ -138,7 +151,7 @@ pub(crate) fn is_placeholder(value: &str, is_name: bool) -> bool {
 
 /// Returns whether a folded `value` is like "baby girl" or "nursing home".
 pub(crate) fn is_description(value: &str) -> bool {
-    words(value).nth(1).is_some() && words(value).all(|word| DESCRIPTIONS.split(' ').any(|other| other == word))
+    words(value).all(|word| DESCRIPTIONS.contains(&word)) && words(value).nth(1).is_some()
 }
 
 /// Returns a full `name` without the degree in `Jane Roe, DO`. After a single word or capitals, that could be a name.

@@ -6,13 +6,14 @@ use std::sync::Arc;
 use crate::dates::Shift;
 use crate::document::{Field, Part};
 use crate::envelopes::{
-    is_id_of_response, is_type_of_other_range, is_type_of_patients, is_wrapper, stated_type, type_among,
+    is_id_of_response, is_no_error, is_type_of_other_range, is_type_of_patients, is_wrapper, stated_type, type_among,
 };
 use crate::fhir::FhirPlace;
 use crate::field_names::{
     has_only_staff, is_foreign_key, is_full_name, is_other_role, is_plain_name, is_subject_of_record,
     is_word_for_patient, is_word_for_person, is_word_for_relative, kind_of_people, precedes_person,
 };
+use crate::free_text::REMOVED;
 use crate::groups::{is_group, is_other_person};
 use crate::implied_owners::{Evidence, ImpliedOwner};
 use crate::json::{Value, is_identifier};
@@ -541,6 +542,7 @@ impl<'a> Planner<'a> {
 
     /// Plans a whole document, or an item of an array.
     pub(crate) fn plan_item(&mut self, value: Value, place: Place<'_>) -> Part {
+        let is_in_list = place.is_item || !place.name.is_empty();
         let place = Place { is_item: true, ..place };
         self.resource_count += u32::from(!place.is_fhir && value.is_object());
         if place.person.is_some() || place.is_fhir || !value.is_object() {
@@ -549,12 +551,21 @@ impl<'a> Planner<'a> {
         let is_other_type = type_name(&value).is_some_and(|name| self.rules.describe_only_other_types(name));
         let is_included_other = self.is_included_other(stated_type(&value), place);
         let start = (self.fields.len(), self.appearances.len());
+        let is_failure = self.is_response
+            && self.keys.version() == KeyVersion::Two
+            && value.member("error").is_some_and(|error| !is_no_error(error));
         let part = self.plan(value, place);
         // A doctor or a ward describes none of the people, whose keys their fields would otherwise need.
         for field in self.fields.iter_mut().skip(start.0).take_while(|_| is_included_other) {
             field.is_guarded = true;
         }
-        self.guard_unowned_fields(part, start, place.neighbour, is_other_type)
+        match self.guard_unowned_fields(part, start, place.neighbour, is_other_type) {
+            // Without it, a list of results would pass for a success.
+            Part::LeftOut if is_failure && is_in_list => {
+                Part::Empty(Value::Object(vec![("error".to_owned(), Value::text(REMOVED))]))
+            }
+            part => part,
+        }
     }
 
     /// Returns whether the fields from `first_field` on have a birthday or a part of a name outside any record.

@@ -19,7 +19,8 @@ use crate::json::{Scalar, Value, is_number};
 use crate::keys::{KeyVersion, PersonToken, is_integer_stand_in, is_name_token};
 use crate::name_owners::has_other_owner;
 use crate::person_ids::{
-    ids_in_cell, is_indirect_link, is_link_within_other_person, is_person_id, is_placeholder_id, is_rounded,
+    has_name_and_id, ids_in_cell, is_indirect_link, is_link_within_other_person, is_person_id, is_placeholder_id,
+    is_rounded,
 };
 use crate::rules::{Kind, Rule, Rules, normalize};
 
@@ -266,7 +267,7 @@ impl<'v, 'r> PersonFields<'v, 'r> {
             if is_token
                 || is_object_as_text(id)
                 || is_indirect_link(id)
-                || version == KeyVersion::Two && is_link_within_other_person(id)
+                || version == KeyVersion::Two && (is_link_within_other_person(id) || has_name_and_id(id))
             {
                 fields.unreadable = Some(rule);
             }

@@ -221,6 +221,21 @@ pub(crate) fn has_id_of_person(path: &str) -> bool {
     pairs.any(|(name, id)| precedes_person(name) && id.contains(char::is_numeric) && !is_version(id))
 }
 
+/// Returns whether a person field has a label such as `Ann Lee (8)` or `8 - Ann Lee`. It cannot count as a spelling of
+/// that id, because the number may only tell two namesakes apart.
+pub(crate) fn has_name_and_id(text: &str) -> bool {
+    static LABEL: LazyLock<Regex> = LazyLock::new(|| {
+        let (name, id) = (
+            r"\p{L}[\p{L}\p{M}.,'’-]+(?: \p{L}[\p{L}\p{M}.,'’-]+)+",
+            r"#?[\p{L}-]*[0-9][\p{L}0-9-]*",
+        );
+        crate::compile(&format!(
+            r"^(?:{name}(?: ?[(\[](?:\p{{L}}+:? )?{id}[)\]]|(?: [-|/]|:) {id})|{id}(?: [-|/]|:) {name}|\[{id}\] {name}|{id} \({name}\))$"
+        ))
+    });
+    text.contains(' ') && LABEL.is_match(text)
+}
+
 fn is_single_link(text: &str) -> bool {
     (text.starts_with('/') || text.starts_with("http")) && !text.contains(LIST_SEPARATORS) && !text.contains(' ')
 }

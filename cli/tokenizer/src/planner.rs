@@ -425,7 +425,13 @@ impl<'a> Planner<'a> {
                 .iter()
                 .any(|(name, value)| name == "type" && value.as_text().is_some_and(has_things));
         let has_name = person_fields.has_name || person_fields.has_birthday;
-        let has_doubtful_id = self.has_doubtful_id(&person_fields, place);
+        let nameless_id = self.id_of_nameless_person(&members, &person_fields, place);
+        let nameless_person = nameless_id.map(|id| self.add_person(id));
+        let stored_person = nameless_person.filter(|_| self.keys.stores_people());
+        listed_people.extend(stored_person);
+        // Under an unknown word, only the form suggests a person.
+        let has_doubtful_id =
+            stored_person.is_some() && !is_other_person(place.name) || self.has_doubtful_id(&person_fields, place);
         let has_person_field = !person_fields.named_ids.is_empty();
         let may_be_visit = self.may_be_visit(&members, &person_fields, place);
         let owners = match place.is_fhir {
@@ -435,6 +441,7 @@ impl<'a> Planner<'a> {
         let Some(mut owners) = owners else {
             return Part::LeftOut;
         };
+        owners.second = owners.second.or(nameless_person.filter(|_| owners.people.is_empty()));
         if owners.people.is_empty() {
             owners.people.extend(subject_id.map(|id| self.add_person(id)));
         }
@@ -573,7 +580,7 @@ impl<'a> Planner<'a> {
                     && (value.is_array() || value.is_object())
                     && (place.is_among_things && owners.people.is_empty() && is_wrapper(&name)
                         || has_things(&name)
-|| has_things_of_other
+                        || has_things_of_other
                         // A patient whose own id was not selected is not identified by the ids in their history.
                         || is_among_people && has_name && !is_word_for_person(&name) && !is_wrapper(&name) && value.is_array()),
                 may_be_value: !has_field_names && place.rule.is_some(),
@@ -723,31 +730,6 @@ impl<'a> Planner<'a> {
         match is_doubtful && !place.is_item && matches!(object, Part::Record(..)) {
             true => Part::Doubtful(Box::new(object)),
             false => object,
-        }
-    }
-
-    /// Decides what becomes of the name of a member without a rule, whose fields begin at `first_field`.
-    fn unknown_member_name(&self, name: String, first_field: usize, place: Place<'_>) -> MemberName {
-        const FIELDS_MAX: usize = 100;
-        let is_key = |field: &Field| {
-            let is_id = matches!(
-                field.kind,
-                Kind::Person(_) | Kind::Id | Kind::IntegerId | Kind::Number | Kind::Name
-            );
-            is_id
-                && (!field.is_fhir
-                    || matches!(&*field.rule.field, "id" | "Patient.id") && self.keys.version() == KeyVersion::Two)
-                && field.value.canonical() == name
-                && !is_container(&name)
-        };
-        let fields = self.fields.get(first_field..).unwrap_or_default();
-        match (fields.iter().take(FIELDS_MAX).position(is_key), is_identifier(&name)) {
-            // The sets of earlier releases keep the token that such a name has had.
-            (Some(offset), is_plain) if is_plain || self.keys.version() == KeyVersion::Two => {
-                MemberName::Field(first_field + offset)
-            }
-            (_, true) if !(place.has_keys_of_people && name.contains(char::is_numeric)) => MemberName::Plain(name),
-            _ => MemberName::Personal(name),
         }
     }
 

@@ -6,7 +6,7 @@
 use serde_json::value::RawValue;
 
 use crate::Error;
-use crate::field_names::{is_plain_name, personal_kind};
+use crate::field_names::{is_plain_name, names_own_birthday, personal_kind, precedes_person};
 use crate::json::{EditedJson, Node, names_and_values, parse_raw};
 use crate::name_owners::NamePart;
 use crate::rules::Kind;
@@ -144,9 +144,11 @@ impl Walker<'_, '_> {
             Node::Object(_) if context == Context::Embedded => self.walk_embedded(raw, depth + 1)?,
             Node::Object(_) if context == Context::Setting => {
                 let mut children = names_and_values(raw)?;
+                let mut has_birthday = false;
                 while let Some((name, value)) = children.next().zip(children.next()) {
                     self.walk(name, context, depth + 1)?;
                     let field = name.get().trim_matches('"');
+                    self.note_names_beside(field, raw, &mut has_birthday)?;
                     match value.get().starts_with(char::is_numeric) && personal_kind([field, ""]).is_some() {
                         true => self.walk_member(name.get(), value, depth + 1)?,
                         false => self.walk_named(field, value, context, depth + 1)?,
@@ -154,7 +156,9 @@ impl Walker<'_, '_> {
                 }
             }
             Node::Object(variables) if context == Context::Variables => {
+                let mut has_birthday = false;
                 variables.into_iter().try_for_each(|(name, value)| {
+                    self.note_names_beside(&name, raw, &mut has_birthday)?;
                     match value.get().starts_with(char::is_numeric) {
                         true => self.walk_member(&format!("{name:?}"), value, depth + 1),
                         false => self.walk_named(&name, value, Context::Content, depth + 1),
@@ -164,6 +168,24 @@ impl Walker<'_, '_> {
             Node::Object(members) => self.walk_message(members, context, depth + 1)?,
         }
         Ok(())
+    }
+
+    /// Before the first birthday of an `object`, passes on the short members that may say whose it is, and drops the
+    /// result. A birthday counts only after its person's name, which can follow it or be spread over several members.
+    fn note_names_beside(&mut self, field: &str, object: &RawValue, has_birthday: &mut bool) -> Result<(), Error> {
+        const TEXT_BYTES_MAX: usize = 400;
+        if *has_birthday || !matches!(personal_kind([field, ""]), Some(Kind::Date(_))) && !names_own_birthday(field) {
+            return Ok(());
+        }
+        *has_birthday = true;
+        let (mut children, mut text) = (names_and_values(object)?, String::new());
+        while let Some((name, value)) = children.next().zip(children.next()) {
+            let is_about_person = personal_kind([name.get(), ""]).is_some() || precedes_person(name.get());
+            if is_about_person && text.len() + name.get().len() + value.get().len() < TEXT_BYTES_MAX {
+                text.extend([name.get(), ":", value.get(), ","]);
+            }
+        }
+        (self.replace)(&text).map(drop)
     }
 
     /// Walks a variable of a stored prompt, or a member of a setting. A name such as `last_name` says what its value is.

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::envelopes::FIELD_GROUPS;
 use crate::field_names::{is_plain_name, is_word_for_person, names_person, personal_kind};
+use crate::field_words::field_words;
 use crate::implied_owners::{Evidence, ImpliedOwner};
 use crate::json::{Value, is_identifier};
 use crate::keys::KeyVersion;
@@ -105,6 +106,11 @@ impl RecordForms {
         fields.is_within(&self.person) || self.person.0.len() > 1 && self.person.is_within(fields)
     }
 
+    /// Returns whether `fields` are a selection from a person's record with a field that not any record has.
+    pub(crate) fn fit_only_person(&self, fields: &FieldList) -> bool {
+        fields.is_within(&self.person) && !fields.names().into_iter().all(is_common_field)
+    }
+
     /// Adds the forms in a sample. Returns a field of each form that is only assumed to be no person's. The sample for a
     /// `new` rule set has its people, even if nothing shows that; a later one may have only things.
     /// `general_key` is a person field such as `uuid`, which the records may have in place of an `id`.
@@ -137,6 +143,14 @@ impl RecordForms {
         }
         assumed
     }
+}
+
+/// Returns whether records of any kind can have a field of this name.
+pub fn is_common_field(name: &str) -> bool {
+    const WORDS: &str = "active category code created description modified name note notes status type updated";
+    field_words(name)
+        .iter()
+        .any(|word| WORDS.split(' ').any(|common| common == word))
 }
 
 /// How strongly a record in a sample suggests that its `id` is a person's.

@@ -16,7 +16,7 @@ use crate::field_names::is_foreign_key;
 use crate::field_words::field_words;
 use crate::free_text::KEPT_DIGITS_MAX;
 use crate::json::{Scalar, Value, is_number};
-use crate::keys::{KeyVersion, Person, PersonToken, find_tokens, is_name_token};
+use crate::keys::{KeyVersion, Person, PersonToken, TagKey, find_tokens, is_name_token};
 use crate::name_owners::{has_other_owner, is_role_at_work};
 use crate::notices::NoticeKind;
 use crate::numbers::{digits_of, without_country_code};
@@ -57,6 +57,8 @@ pub(crate) struct StandInWriter<'a> {
     pub(crate) owners: Vec<PersonToken>,
     /// The number of values that were replaced inside texts.
     pub(crate) replacement_count: usize,
+    /// The prepared key of the person who had the latest name or address.
+    pub(crate) alias_key: Option<(PersonToken, TagKey)>,
 }
 
 impl<'a> StandInWriter<'a> {
@@ -365,7 +367,10 @@ impl<'a> StandInWriter<'a> {
         }
         // Only this tells such an id from the word in `/patients/discharged/visits`.
         let id = stand_in.as_str();
-        if field.kind == Kind::Person(PersonForm::Keep) && (id.contains('@') || !id.contains(char::is_numeric)) {
+        let may_be_range = || self.tokenizer.serves_prompts && id.find('-').is_some_and(|position| position <= 3);
+        if field.kind == Kind::Person(PersonForm::Keep)
+            && (id.contains('@') || !id.contains(char::is_numeric) || may_be_range())
+        {
             self.tokenizer.second_ids.insert(id.to_owned(), Some(id.to_owned()), 1);
         }
         if matches!(field.kind, Kind::Id | Kind::IntegerId | Kind::Number)
@@ -627,7 +632,10 @@ impl<'a> StandInWriter<'a> {
 
     fn alias(&mut self, value: &str, person: Option<&Arc<Person>>) -> String {
         match person {
-            Some(person) => self.give_out(person.alias(value), value, StandInKind::Personal(Arc::clone(person))),
+            Some(person) => {
+                let token = person.alias_with(&mut self.alias_key, value);
+                self.give_out(token, value, StandInKind::Personal(Arc::clone(person)))
+            }
             // Room 305 is not patient 305.
             None if self.tokenizer.keys.version() == KeyVersion::Two
                 && value.contains(char::is_numeric)

@@ -411,7 +411,11 @@ impl Tokenizer {
             self.remember_more_people();
         }
         // A note can precede the name, so all values are remembered first.
-        if self.serves_prompts || self.rules.have_free_text() || self.rules.have_kind(Kind::Link) {
+        if self.serves_prompts
+            || self.rules.have_free_text()
+            || self.rules.have_kind(Kind::Link)
+            || document.may_have_name_as_member()
+        {
             self.remember_values(document, &people, lookups.is_error);
             self.remember_removed_values(document, &people);
             self.remember_undecided_values(document);
@@ -497,6 +501,7 @@ impl Tokenizer {
             lost_ids: BTreeSet::new(),
             owners: Vec::new(),
             replacement_count: 0,
+            alias_key: None,
         }
     }
 

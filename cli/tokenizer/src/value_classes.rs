@@ -47,8 +47,19 @@ impl ValueClass {
 
     /// Returns the class for an address in a field of this name.
     pub(crate) fn of_alias(field: &str) -> Self {
-        const TOWN_WORDS: &str = "city town birthplace zip zipcode zip_code postcode postalcode postal_code plz";
-        match field == "line" || TOWN_WORDS.split(' ').any(|word| ends_with_word(field, word)) {
+        const TOWN_WORDS: [&str; 10] = [
+            "city",
+            "town",
+            "birthplace",
+            "zip",
+            "zipcode",
+            "zip_code",
+            "postcode",
+            "postalcode",
+            "postal_code",
+            "plz",
+        ];
+        match field == "line" || TOWN_WORDS.iter().any(|word| ends_with_word(field, word)) {
             true => Self::Town,
             false => Self::Alias,
         }

@@ -185,3 +185,49 @@ fn a_member_is_not_undecided_if_it_needs_no_other_key_or_has_a_birthday() {
         assert_eq!(shown["insurance"]["code"], "PPO", "{member}");
     }
 }
+
+#[test]
+fn another_patient_without_a_name_is_no_part_of_the_record_around_them() {
+    let text = "person_record = ['name', 'dob', 'diagnosis', 'status', 'notes']\n[fields]\nid = 'person'\n\
+                name = 'name'\ndob = 'birthday'\ndiagnosis = 'keep'\nstatus = 'keep'\nnotes = 'text'";
+    let show = |stores_people: bool, member: &str, value: serde_json::Value| {
+        let rules = symbolon_tokenizer::Rules::parse(text).unwrap();
+        let mut run = Run::with_keys(rules, stores_people, KeyVersion::Two);
+        run.release("7");
+        run.hide(
+            &json!({"id": 7, "name": "Ann Lee", "dob": "1980-05-15", "diagnosis": "I10", member: value}).to_string(),
+        )
+    };
+    let other = json!({"id": 3, "diagnosis": "B20", "notes": "Mr Stone is stable"});
+    let shown = show(true, "index_case", other.clone());
+    assert!(shown.contains("I10") && !shown.contains("B20"), "{shown}");
+    for member in ["index_case", "donor"] {
+        let shown = show(false, member, other.clone());
+        assert!(shown.contains("B20") && !shown.contains("Stone"), "{shown}");
+    }
+    assert!(!show(true, "donor", json!({"id": 3, "notes": "Mr Stone is stable"})).contains("stable"));
+    assert!(show(true, "last_visit", other).contains("B20"));
+    assert!(show(true, "pump", json!({"id": 3, "status": "running"})).contains("running"));
+}
+
+#[test]
+fn a_record_whose_id_has_a_name_beside_it_is_left_out() {
+    for (id, is_shown) in [
+        ("Eve Stone (3)", false),
+        ("Stone, Eve [MRN 3]", false),
+        ("3 - Eve Stone", false),
+        ("Site 3", true),
+    ] {
+        let mut run = run_with("patient_id=person; code=keep", KeyVersion::Two);
+        run.release(id);
+        let shown = run.hide(&json!({"patient_id": id, "code": "B20"}).to_string());
+        assert_eq!(shown.contains("B20"), is_shown, "{id}");
+    }
+}
+
+#[test]
+fn a_failed_item_that_is_left_out_still_reports_an_error() {
+    let mut run = run_with("patient_id=person; email=id; error=keep", KeyVersion::Two);
+    let results = json!([{"email": "ann@example.org", "error": "conflict"}]);
+    assert_eq!(run.json(&results), json!([{"error": "[removed]"}]));
+}

@@ -230,3 +230,23 @@ fn the_code_of_a_patient_or_an_insurance_is_not_kept_like_any_code() {
     let shown = Run::new("id=person; code=keep").hide(table);
     assert!(shown.ends_with(",,,E11\n"), "{shown}");
 }
+
+#[test]
+fn a_member_loses_the_name_of_its_person_in_a_file_without_notes() {
+    let mut run = Run::new("id=person");
+    let keys = symbolon_tokenizer::Keys::new(crate::key(0), crate::key(32), false, KeyVersion::Two);
+    run.tokenizer = symbolon_tokenizer::Tokenizer::new(rules("id=person; name=name; type=keep"), keys, false);
+    let files = json!({"Ann_Jones.pdf": {"type": "pdf"}, "chest_scan": {"type": "dcm"}});
+    let shown = run.hide(&json!({"id": 7, "name": "Ann Jones", "files": files}).to_string());
+    assert!(!shown.contains("Jones") && shown.contains("chest_scan"), "{shown}");
+}
+
+#[test]
+fn a_member_with_digits_keeps_its_name_if_a_rule_has_it() {
+    let mut run = Run::with_keys(rules("00080060.Value=keep; type=keep"), false, KeyVersion::Two);
+    let shown = run.hide(r#"{"00080060":{"Value":["CT"]},"55512345":{"type":"a"}}"#);
+    assert!(
+        shown.contains(r#""00080060":{"Value":["CT"]}"#) && !shown.contains("55512345"),
+        "{shown}"
+    );
+}

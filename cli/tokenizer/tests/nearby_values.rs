@@ -145,3 +145,21 @@ fn a_surname_that_is_a_word_for_a_place_is_replaced() {
     let record = json!({"id": 7, "name": "Ann Lee", "dob": "1980-05-15", "ward": {"name": "Tommy Day"}, "note": "Mr Day called"});
     assert_eq!(blank(run.json(&record)["note"].as_str().unwrap()), "Mr _ called");
 }
+
+#[test]
+fn a_birthday_among_variables_is_replaced_wherever_its_name_is() {
+    for members in [
+        r#"{"first_name":"Eve","last_name":"Stone","dob":"1961-03-04"}"#,
+        r#"{"dob":"1961-03-04","patient":"Eve Stone"}"#,
+    ] {
+        for request in [
+            format!(r#"{{"prompt":{{"variables":{members}}}}}"#),
+            format!(r#"{{"metadata":{members}}}"#),
+        ] {
+            let mut run = run_with_namesakes(false);
+            run.lookups.is_from_program = true;
+            let shown = symbolon_tokenizer::prompt::rewrite(&request, &mut |text| Ok(run.prompt(text))).unwrap();
+            assert!(!shown.contains("1961") && !shown.contains("Stone"), "{shown}");
+        }
+    }
+}

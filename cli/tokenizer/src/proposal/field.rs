@@ -96,6 +96,12 @@ impl SampleField {
         !self.values.is_empty()
     }
 
+    /// Returns whether most values of this field have two words without digits, as a name does.
+    pub fn has_names(&self) -> bool {
+        let is_word = |word: &&str| word.contains(char::is_alphabetic) && !word.contains(char::is_numeric);
+        self.mostly(|value| value.split([' ', ',', '^']).filter(is_word).nth(1).is_some())
+    }
+
     /// Returns whether all values of this field consist of digits.
     pub fn has_only_integers(&self) -> bool {
         self.values

@@ -149,7 +149,8 @@ impl IssuedStandIns {
                 shown.matches('.').count() == 1,
             );
             // Without its country code, the stand-in could be another person's real number.
-            if matches!(kind, StandInKind::Number) && shown.starts_with('+') {
+            if matches!(kind, StandInKind::Number) && (shown.starts_with('+') || shown.find(['-', ' ', '.']) == Some(1))
+            {
                 without_country_code(&digits_of(&shown)).for_each(|national| self.refuse(national.to_owned(), 0));
             }
             let (shown, value, form) = match kind {

@@ -20,6 +20,8 @@ struct RulesFile {
     #[serde(default)]
     new_dates: Vec<String>,
     #[serde(default)]
+    new_numbers: Vec<String>,
+    #[serde(default)]
     may_replace: Vec<String>,
     #[serde(default)]
     finder: bool,
@@ -63,6 +65,7 @@ impl Rules {
             plain: file.plain,
             writes: file.writes,
             new_dates: file.new_dates,
+            new_numbers: file.new_numbers,
             may_replace: file.may_replace,
             sources: Sources::parse(file.sources)?,
             needs_finder: file.finder,
@@ -150,6 +153,7 @@ impl Rules {
         for (setting, names) in [
             ("may_replace", &self.may_replace),
             ("new_dates", &self.new_dates),
+            ("new_numbers", &self.new_numbers),
             ("writes", &self.writes),
         ] {
             if !names.is_empty() {

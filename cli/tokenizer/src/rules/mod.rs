@@ -205,6 +205,8 @@ pub struct Rules {
     pub writes: Vec<String>,
     /// The fields in which a write may have a date other than today's.
     pub new_dates: Vec<String>,
+    /// The fields of the kind `number` in which a write may have a number that the run has not given out.
+    pub new_numbers: Vec<String>,
     /// The paths and the tools that may replace a whole record, and the members that a write may replace although they were shown in part.
     pub may_replace: Vec<String>,
     /// What each path and tool returns.
@@ -222,6 +224,8 @@ pub struct Rules {
     by_name: HashMap<String, Arc<Rule>>,
     /// The kept fields that differ from one with a rule only in signs or in case, as `NEUT#` does from `NEUT%`.
     kept_namesakes: BTreeSet<String>,
+    /// The parents in the rules that could otherwise be values, such as the tag `00080060` of DICOM.
+    parents: BTreeSet<String>,
     longest_name: usize,
 }
 
@@ -243,6 +247,10 @@ impl Rules {
         let name = normalize(&rule.field);
         self.longest_name = self.longest_name.max(name.len());
         self.kept_namesakes.retain(|other| normalize(other) != name);
+        let parents = rule.field.rsplit('.').skip(1);
+        // A shorter one is more likely the position in a list.
+        let parents = parents.filter(|parent| parent.len() > 3 && !is_identifier(parent));
+        self.parents.extend(parents.map(str::to_owned));
         let is_key = is_named_id(&rule.field) || is_general_key(&rule.field);
         let earlier = self.by_name.insert(name, Arc::new(rule));
         if is_key {
@@ -271,6 +279,7 @@ impl Rules {
         Ok(Self {
             is_fhir: true,
             by_name: fhir.by_name,
+            parents: fhir.parents,
             longest_name: fhir.longest_name,
             ..self
         })
@@ -323,6 +332,16 @@ impl Rules {
             kind,
             Some(Kind::IntegerId | Kind::OtherPerson | Kind::Person(PersonForm::Integer))
         )
+    }
+
+    /// Returns whether a write may have only stand-ins that turn back in a field of this `name`.
+    pub fn need_known_numbers_in(&self, name: &str) -> bool {
+        self.for_column(name).is_some_and(|rule| rule.kind == Kind::Number) && !is_listed(name, &self.new_numbers)
+    }
+
+    /// Returns whether a rule names a member of this `name` as a parent, so that the name is no value.
+    pub(crate) fn have_parent(&self, name: &str) -> bool {
+        self.parents.contains(name)
     }
 
     /// Returns whether a rule has this date `format`, with a year of any length.
@@ -643,15 +662,27 @@ impl Rules {
     }
 }
 
-/// Returns the letters and digits of a name, in lower case. Nothing else distinguishes fields.
-pub(crate) fn normalize(name: &str) -> String {
-    significant_letters(name).collect()
+/// Returns whether the `entries` of a setting such as `new_dates` have a field of this `name`. `*` stands for all fields.
+fn is_listed(name: &str, entries: &[String]) -> bool {
+    entries
+        .iter()
+        .any(|entry| entry == "*" || normalize(entry) == normalize(name))
 }
 
-fn significant_letters(name: &str) -> impl Iterator<Item = char> {
-    name.chars()
-        .filter(|sign| sign.is_alphanumeric())
-        .flat_map(char::to_lowercase)
+/// Returns the letters and digits of a name, in lower case. Nothing else distinguishes fields.
+pub(crate) fn normalize(name: &str) -> String {
+    let mut letters = String::with_capacity(name.len());
+    push_significant_letters(&mut letters, name);
+    letters
+}
+
+fn push_significant_letters(letters: &mut String, name: &str) {
+    for sign in name.chars().filter(|sign| sign.is_alphanumeric()) {
+        match sign.is_ascii() {
+            true => letters.push(sign.to_ascii_lowercase()),
+            false => letters.extend(sign.to_lowercase()),
+        }
+    }
 }
 
 /// The names that lead to a value, in normalized form.
@@ -666,7 +697,7 @@ impl FieldPath {
     pub(crate) fn push(&mut self, name: &str) {
         let start = self.letters.len();
         self.starts.push(start);
-        self.letters.extend(significant_letters(name));
+        push_significant_letters(&mut self.letters, name);
         // A name without letters must not inherit the rule of its parent.
         if self.letters.len() == start {
             self.letters.push('?');

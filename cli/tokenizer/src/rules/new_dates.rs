@@ -10,12 +10,10 @@ use std::sync::LazyLock;
 use regex::Regex;
 use time::{Date, Duration, OffsetDateTime};
 
-use super::{Kind, Rules, normalize};
+use super::{Kind, Rules, is_listed};
 use crate::dates::{Shift, day_of, ticks_per_day};
 use crate::note_dates::dates_with_month_names;
 
-/// The entry of `new_dates` that stands for all fields.
-const ALL_FIELDS: &str = "*";
 /// The formats that a program may use although no rule states them.
 const AMBIGUOUS_FORMATS: [&str; 5] = ["MM/DD/YYYY", "DD/MM/YYYY", "MM-DD-YYYY", "DD-MM-YYYY", "MM.DD.YYYY"];
 /// The years of the dates that are shifted. Others are placeholders.
@@ -121,8 +119,7 @@ impl Rules {
 
     /// Returns whether a write may have any date in a member or a column of this `name`.
     pub fn accept_dates_in(&self, name: &str) -> bool {
-        let is_listed = |entry: &String| entry == ALL_FIELDS || normalize(entry) == normalize(name);
-        self.new_dates.iter().any(is_listed)
+        is_listed(name, &self.new_dates)
     }
 
     fn move_dates(&self) -> bool {

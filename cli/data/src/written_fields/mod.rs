@@ -1,5 +1,7 @@
 //! Finds the fields of a request that must not be stored as they are.
 
+mod false_values;
+
 use std::collections::BTreeSet;
 
 use symbolon_tokenizer::field_names::is_word_for_person;
@@ -22,6 +24,7 @@ use crate::write_conditions::{has_conditions, may_be_abbreviation, reach_of_muta
 use crate::write_scripts::{defines_variables, is_write_command, is_write_script, names_in};
 use crate::written_dates::{DatePlace, WrittenDates, date_in_parts, only_finds_records};
 use crate::written_notes::{NoteChecker, RecordOwners, WrittenNotes};
+use crate::written_numbers::NumberChecker;
 use crate::written_paths::{
     NAME_BYTES_MAX, field_in_path, is_search, last_name_in, names_in_path, path_in_patch, without_form_prefix,
 };
@@ -73,6 +76,8 @@ pub(crate) struct UnsafeFields {
     pub(crate) notes: WrittenNotes,
     /// A field that repeats a passage of a note in which a date was moved.
     pub(crate) with_moved_date: Option<String>,
+    /// A field that gets a number which may be another run's stand-in.
+    pub(crate) with_unlisted_number: Option<String>,
     pub(crate) dates: WrittenDates,
     /// The dates in a request that may be a search, and the birthdays in a query.
     pub(crate) queried_dates: WrittenDates,
@@ -88,6 +93,7 @@ pub(crate) struct FieldChecker<'a> {
     /// The first stand-in of a name, an address or an email address among them. An id may only select a record.
     personal_stand_in: Option<&'a str>,
     notes: NoteChecker<'a>,
+    numbers: NumberChecker<'a>,
     /// The people of the innermost record around the current value that says whose it is.
     record_people: BTreeSet<PersonToken>,
     /// The names of the members around the current value, and its own.
@@ -122,6 +128,7 @@ impl<'a> FieldChecker<'a> {
             tokenizer,
             restored,
             notes: NoteChecker::new(tokenizer, restored, owners),
+            numbers: NumberChecker::new(restored),
             record_people: BTreeSet::new(),
             personal_stand_in: restored.iter().find(is_personal).map(RestoredValue::stand_in),
             path: Vec::new(),
@@ -254,7 +261,7 @@ impl<'a> FieldChecker<'a> {
                         && !self.path.iter().any(|name| has_parameters(name))
                         && !may_have_statement(field)
                         && self.path.last().is_some_and(|name| name != "value");
-                    self.note_dates(field, text.as_str(), is_paired);
+                    self.note_text(field, text.as_str(), is_paired);
                     if is_paired && !self.is_in_read && !self.may_be_search {
                         let place = DatePlace {
                             parents: &self.path,
@@ -303,7 +310,7 @@ impl<'a> FieldChecker<'a> {
                 let attributes = updated_attributes(value);
                 self.found.has_unparsed_write |= attributes.is_none() && !self.restored.is_empty();
                 for (attribute, value) in attributes.into_iter().flatten() {
-                    self.check_dates(attribute, value);
+                    self.note_bound_value(attribute, value);
                     if !self.is_replaced(attribute) || self.has_note(attribute) {
                         self.check_kept(attribute, &value.to_json());
                     }
@@ -319,11 +326,11 @@ impl<'a> FieldChecker<'a> {
                 let (is_patch, patched_path) = (members.iter().any(|(name, _)| name == "path"), path_in_patch(members));
                 self.check_copy(members);
                 if let Some(date) = date_in_parts(value) {
-                    self.note_dates(field, &date, false);
+                    self.note_text(field, &date, false);
                 }
                 self.found.has_disguised_stand_in |= has_divided_number(members, self.tokenizer);
                 for (name, value) in members {
-                    self.note_dates(field, name, false);
+                    self.note_text(field, name, false);
                     let outer_depth = self.enter(name);
                     let name = Some(last_name_in(name))
                         .filter(|name| name.len() <= NAME_BYTES_MAX)
@@ -337,7 +344,7 @@ impl<'a> FieldChecker<'a> {
                         for text in texts {
                             let Value::Scalar(text) = text else { continue };
                             for target in &targets {
-                                self.check_date(target, text.as_str());
+                                self.note_value(target, text.as_str());
                                 self.check_kept(target, text.as_str());
                             }
                         }
@@ -404,7 +411,7 @@ impl<'a> FieldChecker<'a> {
         if self.tokenizer.rules().writes_fhir()
             && let Ok(text) = std::str::from_utf8(&bytes)
         {
-            self.check_date(field, text);
+            self.note_value(field, text);
             // A transaction has a JSON Patch in this form.
             if let Ok(patch @ Value::Array(_)) = Value::parse(text) {
                 self.found.may_update = true;
@@ -482,14 +489,14 @@ impl<'a> FieldChecker<'a> {
             return;
         }
         for (field, value) in bound_values(statement, request, |_| true) {
-            self.check_dates(field, value);
+            self.note_bound_value(field, value);
         }
         let filled_statement = with_bound_values(statement, request);
         self.found.has_unparsed_write |= filled_statement.is_err()
             && (self.personal_stand_in.is_some() || !self.restored.is_empty() && resembles_storing(statement));
         if let Ok(Some(statement)) = filled_statement {
-            self.check_stored_dates(&stored_values(&statement, self.tokenizer.rules()).unwrap_or_default());
-            self.check_date("", &statement);
+            self.note_stored_values(&stored_values(&statement, self.tokenizer.rules()).unwrap_or_default());
+            self.note_value("", &statement);
             self.found.has_unknown_column |= self.personal_stand_in.is_some() && is_call(&statement);
         }
         if self.restored.is_empty() {
@@ -539,7 +546,7 @@ impl<'a> FieldChecker<'a> {
             return self.check_kept(field, text);
         }
         let (stored, has_values) = (stored_values(text, self.tokenizer.rules()), !self.restored.is_empty());
-        self.check_stored_dates(stored.as_deref().unwrap_or_default());
+        self.note_stored_values(stored.as_deref().unwrap_or_default());
         for value in stored.iter().flatten().filter(|_| has_values) {
             let text = value.literals.join(" ");
             if value.has_placeholder || self.has_stand_in(&text) {
@@ -569,7 +576,7 @@ impl<'a> FieldChecker<'a> {
         match pairs {
             Some(pairs) => {
                 for (field, value) in pairs {
-                    self.check_date(field, value);
+                    self.note_value(field, value);
                     self.check_kept(field, value);
                 }
             }
@@ -693,52 +700,6 @@ impl<'a> FieldChecker<'a> {
         }
         if self.found.kept_field.is_none() && self.is_kept(field) && self.has_stand_in(text) {
             self.found.kept_field = Some(field.to_owned());
-        }
-    }
-
-    /// Notes the dates in a `text` that goes to `field`, which is empty if the request does not name it.
-    fn check_date(&mut self, field: &str, text: &str) {
-        self.note_dates(field, text, !field.is_empty());
-    }
-
-    fn note_dates(&mut self, field: &str, text: &str, is_paired: bool) {
-        let dates = match self.is_in_read {
-            _ if self.is_search && self.may_be_search => return,
-            // A query can call a function that stores a date, but has no use for a false birthday.
-            true if self.tokenizer.has_birthday_in(field) => &mut self.found.queried_dates,
-            true => return,
-            false if self.may_be_search => &mut self.found.queried_dates,
-            false => &mut self.found.dates,
-        };
-        let place = DatePlace {
-            parents: &self.path,
-            field,
-            is_paired,
-        };
-        dates.add(self.tokenizer.rules(), &place, text);
-    }
-
-    fn check_stored_dates(&mut self, values: &[StoredValue]) {
-        for value in values {
-            for literal in &value.literals {
-                self.check_date(value.column.as_deref().unwrap_or_default(), literal);
-            }
-        }
-    }
-
-    /// Checks the dates in a `value` that is bound to `field`. A driver may have put it into a list, or into an object
-    /// that states its type.
-    fn check_dates(&mut self, field: &str, value: &Value) {
-        match value {
-            Value::Scalar(text) => self.check_date(field, text.as_str()),
-            Value::Array(items) => items.iter().for_each(|item| self.check_dates(field, item)),
-            Value::Object(members) => {
-                let has_rule = self.tokenizer.rules().have_rule_for(field);
-                let is_wrapper = |name: &str| name == "value" || name.starts_with('$') || TYPE_WRAPPERS.contains(&name);
-                let values = members.iter().filter(|(name, _)| has_rule || is_wrapper(name));
-                values.for_each(|(_, value)| self.check_dates(field, value));
-            }
-            Value::Null | Value::Unreadable => {}
         }
     }
 }

@@ -1,0 +1,62 @@
+//! Notes the dates and the numbers that a write stores. Either may be a stand-in that does not turn back.
+
+use symbolon_tokenizer::json::Value;
+
+use super::{FieldChecker, TYPE_WRAPPERS};
+use crate::named_people::StoredValue;
+use crate::written_dates::DatePlace;
+
+impl FieldChecker<'_> {
+    /// Notes the dates and the number in a `text` that goes to `field`, which is empty if the request does not name it.
+    pub(super) fn note_value(&mut self, field: &str, text: &str) {
+        self.note_text(field, text, !field.is_empty());
+    }
+
+    pub(super) fn note_text(&mut self, field: &str, text: &str, is_paired: bool) {
+        if is_paired
+            && !self.is_in_read
+            && !self.may_be_search
+            && self.numbers.is_unlisted(self.tokenizer.rules(), field, text)
+        {
+            self.found.with_unlisted_number.get_or_insert_with(|| field.to_owned());
+        }
+        let dates = match self.is_in_read {
+            _ if self.is_search && self.may_be_search => return,
+            // A query can call a function that stores a date, but has no use for a false birthday.
+            true if self.tokenizer.has_birthday_in(field) => &mut self.found.queried_dates,
+            true => return,
+            false if self.may_be_search => &mut self.found.queried_dates,
+            false => &mut self.found.dates,
+        };
+        let place = DatePlace {
+            parents: &self.path,
+            field,
+            is_paired,
+        };
+        dates.add(self.tokenizer.rules(), &place, text);
+    }
+
+    pub(super) fn note_stored_values(&mut self, values: &[StoredValue]) {
+        for value in values {
+            for literal in &value.literals {
+                self.note_value(value.column.as_deref().unwrap_or_default(), literal);
+            }
+        }
+    }
+
+    /// Does the same for a `value` that is bound to `field`. A driver may have put it into a list, or into an object
+    /// that states its type.
+    pub(super) fn note_bound_value(&mut self, field: &str, value: &Value) {
+        match value {
+            Value::Scalar(text) => self.note_value(field, text.as_str()),
+            Value::Array(items) => items.iter().for_each(|item| self.note_bound_value(field, item)),
+            Value::Object(members) => {
+                let has_rule = self.tokenizer.rules().have_rule_for(field);
+                let is_wrapper = |name: &str| name == "value" || name.starts_with('$') || TYPE_WRAPPERS.contains(&name);
+                let values = members.iter().filter(|(name, _)| has_rule || is_wrapper(name));
+                values.for_each(|(_, value)| self.note_bound_value(field, value));
+            }
+            Value::Null | Value::Unreadable => {}
+        }
+    }
+}
