@@ -251,21 +251,15 @@ impl ReadOperation<'_> {
         }
     }
 
-    /// Returns whether at least t nodes have caught up with an earlier round and refuse alike, and none answers otherwise.
-    /// One of them has each write that was acknowledged before the read began. While other writes continue, their log
-    /// indices may never be equal.
-    fn is_refusal_settled(&self, requests: &EncodedRequests, collected: &CollectedReplies) -> bool {
-        let failures = collected.failures.iter();
-        let refusals: Vec<(Code, u64)> = failures
-            .filter_map(|(_, failure)| as_request_rejection(failure))
-            .collect();
-        requests.min_index > 0
-            && collected.replies.is_empty()
-            && refusals.len() >= self.client.threshold()
-            && refusals
-                .iter()
-                .all(|(_, state_index)| *state_index >= requests.min_index)
-            && refusals.array_windows().all(|[first, second]| first.0 == second.0)
+    /// Returns whether t nodes have reached the log index that `requests` demand, and refuse with the same code.
+    fn has_current_refusals(&self, requests: &EncodedRequests, failures: &[(u16, Failure)]) -> bool {
+        let rejections = failures.iter().filter_map(|(_, failure)| as_request_rejection(failure));
+        let current_codes = rejections
+            .filter(|(_, state_index)| *state_index >= requests.min_index)
+            .map(|(code, _)| code);
+        current_codes
+            .clone()
+            .any(|code| current_codes.clone().filter(|other| *other == code).count() >= self.client.threshold())
     }
 
     /// Ends this attempt (round) at reading a secret, when no node is left to ask and fewer than t nodes agree.
@@ -278,7 +272,11 @@ impl ReadOperation<'_> {
         let has_stale_refusal = refusals
             .map(|(_, state_index)| state_index)
             .any(|state_index| state_index != 0 && state_index < highest_index);
-        if has_stale_refusal && highest_index > requests.min_index && !self.is_refusal_settled(requests, collected) {
+        let is_decided = self.has_current_refusals(requests, &collected.failures);
+        // While other writes continue, the nodes' log indices may never be equal. Any t nodes include one that has each
+        // write that was acknowledged before the read began.
+        let is_settled = is_decided && requests.min_index > 0 && collected.replies.is_empty();
+        if has_stale_refusal && highest_index > requests.min_index && !is_settled {
             return Ok(self.lagging_result(collected));
         }
         if self.should_request_unproven(collected) {
@@ -289,13 +287,6 @@ impl ReadOperation<'_> {
         let lagging_nodes: Vec<u16> = failures.iter().filter_map(if_not_fresh).collect();
         let culprits = std::mem::take(&mut self.culprits);
         // A node that is cut off must not outweigh t current ones, any more than one that is down.
-        let rejections = failures.iter().filter_map(|(_, failure)| as_request_rejection(failure));
-        let current_codes = rejections
-            .filter(|(_, state_index)| *state_index >= requests.min_index)
-            .map(|(code, _)| code);
-        let is_decided = current_codes
-            .clone()
-            .any(|code| current_codes.clone().filter(|other| *other == code).count() >= self.client.threshold());
         if requests.min_index > 0 && !lagging_nodes.is_empty() && !is_decided {
             let message = format!("cannot {}: the cluster is not caught up", self.operation_name);
             let mut error = Error::new(Code::NotFresh, message);
