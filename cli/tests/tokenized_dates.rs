@@ -294,6 +294,9 @@ async fn a_write_replaces_nothing_that_was_shown_in_part_unless_the_rules_permit
     let patient = json!({"id": 7, "name": "Smith", "drugs": [item], "tags": [item], "home": item, "secrets": [{"hidden": 1}], "allergies": ["latex"], "ward": 3});
     api.respond(JSON_HEAD, patient.to_string().as_bytes());
     agent.expect("$clinic/patients/7", ["200", "drugs"]);
+    api.respond(JSON_HEAD, json!({"data": [item]}).to_string().as_bytes());
+    agent.expect("$clinic/patients/7/implants", ["200", "code"]);
+    api.respond(JSON_HEAD, patient.to_string().as_bytes());
     let patch = |operation: &str, path: &str, value: Value| json!([{"op": operation, "path": path, "value": value}]);
     for (request, body, is_refused) in [
         ("PUT $clinic/patients/7", json!({"code": "A"}), true),
@@ -377,7 +380,36 @@ async fn a_write_replaces_nothing_that_was_shown_in_part_unless_the_rules_permit
             json!([{"method": "PUT", "url": "/patients/7/code"}]),
             false,
         ),
-        ("POST $clinic/patients/P1007", json!({"drugs": []}), true),
+        ("POST $clinic/patients/P7", json!({"drugs": []}), true),
+        ("PATCH $clinic/patients/P7/drugs", json!([]), true),
+        (
+            "POST $clinic/graphql",
+            json!({"query": "mutation { patientUpdateById(drugs: []) { id } }"}),
+            true,
+        ),
+        (
+            "PATCH $clinic/patients/7",
+            json!([{"op": "replace", "path": "/", "value": {"drugs": []}}]),
+            true,
+        ),
+        (
+            "POST $clinic/_bulk_docs",
+            json!({"docs": [{"_id": "a", "_rev": "1-b", "_deleted": false}]}),
+            true,
+        ),
+        (
+            "PATCH $clinic/patients/7",
+            patch("Replace", "/Drugs/0", json!({"code": "C"})),
+            true,
+        ),
+        ("PATCH $clinic/patients/7", json!({"drugs": "[]"}), true),
+        ("PATCH $clinic/patients/7", json!({"implants": []}), true),
+        (
+            "PATCH $clinic/patients/7",
+            json!({"part": [{"name": "type", "valueCode": "replace"}, {"name": "path", "valueString": "Patient.drugs.where(code='A.1')"}]}),
+            true,
+        ),
+        ("POST $clinic/webhooks", json!({"method": "PUT", "target": "y"}), false),
         (
             "POST $clinic/updateOne",
             json!({"update": {"$set": {"home": {"code": "C"}}}}),

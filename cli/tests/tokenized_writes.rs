@@ -714,7 +714,9 @@ async fn a_rule_with_a_parent_holds_for_writes_and_a_patch_copies_only_kept_valu
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_number_is_written_only_if_it_turns_back_or_its_field_is_listed() {
-    let world = World::with_rule_set("--key prod/clinic --rule phone=number --rule fax=number").await;
+    let world =
+        World::with_rule_set("--key prod/clinic --rule phone=number --rule fax=number --rule contact.digits=number")
+            .await;
     world.expect_exit(
         0,
         r#"(echo 'new_numbers = ["fax"]'; symbolon get data/research/rules --reveal) | symbolon put data/research/rules -"#,
@@ -727,6 +729,9 @@ async fn a_number_is_written_only_if_it_turns_back_or_its_field_is_listed() {
     let patch = |field: &str, number: &str| format!(r#"-X PATCH --json '{{"{field}":"{number}"}}' $clinic/patients/7"#);
     for write in [
         patch("phone", "(617) 555-0177"),
+        patch("phone", &format!("{phone}, (617) 555-0177")),
+        r#"--json '{"params":{"phone":{"value":"6175550177"}}}' $clinic/rpc"#.to_owned(),
+        r#"--json '{"contact":{"digits":"6175550177"}}' $clinic/patients"#.to_owned(),
         "-d phone=6175550177 $clinic/patients".to_owned(),
         r#"--json '{"sql":"UPDATE patients SET phone = 6175550177"}' $clinic/query"#.to_owned(),
         r#"--json '{"sql":"UPDATE patients SET phone = ?","params":["6175550177"]}' $clinic/query"#.to_owned(),
@@ -743,4 +748,18 @@ async fn a_number_is_written_only_if_it_turns_back_or_its_field_is_listed() {
         r#"--json '{"phone":"6175550177"}' $clinic/patients/search"#,
         ["200", "phone"],
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_through_a_link_is_checked_by_the_path_behind_it() {
+    let world = World::with_rule_set("--key prod/clinic --rule tags=keep --rule href=link").await;
+    let (api, agent) = start_writer(&world);
+    api.respond(JSON_HEAD, br#"{"id":"7","name":"Smith","href":"/people/7/tags"}"#);
+    let record = agent.curl("$clinic/patients");
+    let [name, link] = ["name", "href"].map(|field| after(&record, &format!(r#""{field}":""#)));
+    agent.expect(
+        &format!(r#"--json '["{name}"]' $clinic{link}"#),
+        ["403", "show unchanged"],
+    );
+    agent.expect(&format!(r#"--json '["new"]' $clinic{link}"#), ["200", "name"]);
 }

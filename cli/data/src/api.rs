@@ -139,6 +139,10 @@ impl ApiFilter {
         self.session.check_no_prompt(&origin.path, &body).map_err(forbidden)?;
         self.session.check_no_mcp(&body).map_err(forbidden)?;
         let (uri, link) = self.restore_address(target, head, &mut origin)?;
+        origin.written_path = match link {
+            Some(_) => self.session.without_values(uri.path()),
+            None => origin.path.clone(),
+        };
         self.session
             .check_parameters(&mut origin, head.uri.query().unwrap_or_default());
         let follows_link = link.is_some();

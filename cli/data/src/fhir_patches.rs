@@ -54,33 +54,49 @@ pub(crate) fn selects_by_token(address: &str) -> bool {
         .any(|part| find_tokens(&with_usual_prefixes(&unescape(part))).next().is_some())
 }
 
+/// Returns the element that an `operation` of a FHIRPath Patch replaces, or of which it deletes all items.
+pub(crate) fn element_replaced_by(operation: &Value) -> Option<&str> {
+    let path = part_of(operation, "path")?.as_text()?;
+    let name = elements_in(path).last()?;
+    match part_of(operation, "type")?.as_text()? {
+        "replace" => Some(name),
+        "delete" => path.ends_with(name).then_some(name),
+        _ => None,
+    }
+}
+
 fn fhirpath_operation(operation: &Value) -> Option<Value> {
+    let mut names = elements_in(part_of(operation, "path")?.as_text()?);
+    let resource_type = names.next()?;
+    let added_name = part_of(operation, "name").and_then(Value::as_text);
+    resource(resource_type, names.chain(added_name), part_of(operation, "value")?)
+}
+
+/// Returns the value of the part with this `name` in an `operation` of a FHIRPath Patch.
+fn part_of<'v>(operation: &'v Value, name: &str) -> Option<&'v Value> {
     let Value::Array(parts) = operation.member("part")? else {
         return None;
     };
-    let part = |name: &str| {
-        let part = parts
-            .iter()
-            .find(|part| part.member("name").and_then(Value::as_text) == Some(name))?;
-        let Value::Object(members) = part else { return None };
-        members
-            .iter()
-            .find_map(|(name, value)| name.starts_with("value").then_some(value))
-    };
-    // Functions such as `where(…)` and indexes only select among the items of a list.
-    let mut depth = 0;
-    let is_outside = |sign: &char| {
-        depth += i64::from("([".contains(*sign)) - i64::from(")]".contains(*sign));
-        depth == 0
-    };
-    let path: String = part("path")?.as_text()?.chars().filter(is_outside).collect();
-    let mut names = path.split('.').map(|name| name.trim_end_matches(']'));
-    let resource_type = names.next()?;
-    resource(
-        resource_type,
-        names.chain(part("name").and_then(Value::as_text)),
-        part("value")?,
-    )
+    let part = parts
+        .iter()
+        .find(|part| part.member("name").and_then(Value::as_text) == Some(name))?;
+    let Value::Object(members) = part else { return None };
+    members
+        .iter()
+        .find_map(|(name, value)| name.starts_with("value").then_some(value))
+}
+
+/// Returns the names in a FHIRPath. Functions such as `where(…)` and indexes only select among the items of a list.
+fn elements_in(path: &str) -> impl Iterator<Item = &str> {
+    let (mut depth, mut start) = (0, 0);
+    let segments = path
+        .char_indices()
+        .chain([(path.len(), '.')])
+        .filter_map(move |(position, sign)| {
+            depth += i64::from("([".contains(sign)) - i64::from(")]".contains(sign));
+            (depth == 0 && sign == '.').then(|| &path[std::mem::replace(&mut start, position + 1)..position])
+        });
+    segments.filter_map(|segment| segment.split('[').next().filter(|name| !name.contains('(')))
 }
 
 /// Returns a resource that has `value` at `path`. It skips what is no name of an element, such as a position in a list.

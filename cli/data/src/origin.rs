@@ -27,6 +27,8 @@ pub struct Origin {
     pub(crate) issued: Option<SharedStandIns>,
     /// The path that the program has sent.
     pub(crate) path: String,
+    /// The path by which the fields of a write are checked: that one, or the one behind a link or among a tool's arguments.
+    pub(crate) written_path: String,
     /// The path that the API gets.
     pub(crate) api_path: String,
     pub(crate) api_host: String,
@@ -278,7 +280,10 @@ impl Origin {
                 && (!is_address || restored.stand_in().parse::<PersonToken>().is_ok())
         };
         // An API can have operators that are not known, as in `isdistinct.7`, and take 0 for everybody.
-        let may_be_condition = id == "0" || id.contains(['.', '(', '{', ':']) || is_comparison_or_range(id);
+        let may_be_condition = id == "0"
+            || id.contains(['(', '{'])
+            || (id.contains(['.', ':']) || is_comparison_or_range(id))
+                && self.api_path.split('/').all(|segment| unescape(segment) != id);
         let is_word = (is_address || may_be_condition || !id.contains(char::is_numeric))
             && !self.restored.iter().any(was_shown_as_id)
             && tokenizer.person_with(id).is_none();

@@ -5,10 +5,12 @@ use std::sync::LazyLock;
 use http::Method;
 use regex::{Captures, Regex};
 use symbolon_proxy::rules::AllowRule;
+use symbolon_tokenizer::field_names::precedes_person;
 use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{Loss, Rules, Tokenizer, field_words, find_tokens};
 
-use crate::named_people::compile;
+use crate::fhir_patches::element_replaced_by;
+use crate::named_people::{compile, has_things};
 use crate::write_conditions::has_conditions;
 use crate::written_paths::{field_in_path, last_name_in};
 
@@ -25,7 +27,7 @@ pub(crate) fn may_update(subject: &str) -> bool {
     let has_word = |words: &[&str]| field_words(last_segment).iter().any(|word| words.contains(&&**word));
     has_word(&UPDATING_WORDS)
         || match subject.starts_with('/') {
-            true => has_id(last_segment),
+            true => has_id(last_segment) || ends_with_id_of_record(subject),
             false => !has_word(&CREATING_WORDS),
         }
 }
@@ -37,6 +39,15 @@ fn has_id(segment: &str) -> bool {
         || segment.matches(char::is_numeric).count() >= DIGITS_MIN
         || segment.ends_with(')')
         || find_tokens(segment).next().is_some()
+}
+
+/// Returns whether `path` is like `/patients/P7`.
+fn ends_with_id_of_record(path: &str) -> bool {
+    let mut segments = path.trim_end_matches('/').rsplit('/');
+    segments.next().is_some_and(|id| id.contains(char::is_numeric))
+        && segments
+            .next()
+            .is_some_and(|name| precedes_person(name) || has_things(name))
 }
 
 /// Returns whether `may_replace` in the `rules` lists `subject`, a path or a tool.
@@ -62,37 +73,47 @@ pub(crate) fn is_unlisted_replacement(subject: &str, is_put: bool, rules: &Rules
         && !is_replaceable(subject, rules)
 }
 
-/// Returns whether a batch, or the arguments of a general tool, have such a request, or a JSON Patch replaces its whole document.
-pub(crate) fn has_unlisted_replacement(body: &Value, rules: &Rules) -> bool {
-    let text = |name: &str| body.member(name)?.as_text();
-    let address = || {
-        ["url", "uri", "path", "relative_url", "relativeUrl", "endpoint"]
-            .into_iter()
-            .find_map(text)
-    };
-    let is_put = || {
-        ["method", "httpMethod"]
-            .into_iter()
-            .filter_map(text)
-            .any(|method| method.eq_ignore_ascii_case("PUT"))
-    };
-    match body {
-        Value::Array(items) => items.iter().any(|item| has_unlisted_replacement(item, rules)),
-        // The defaults of a batch have no address.
-        _ if is_put() => {
-            address().is_none_or(|address| !is_replaceable(address.split('?').next().unwrap_or(address), rules))
-        }
-        _ if text("path") == Some("") && matches!(text("op"), Some("add" | "replace")) => true,
-        Value::Object(members) => members.iter().any(|(_, value)| has_unlisted_replacement(value, rules)),
-        _ => false,
-    }
+/// Returns whether `object` is such a request inside a batch, or among the arguments of a general tool.
+pub(crate) fn is_unlisted_put(object: &Value, rules: &Rules) -> bool {
+    has_method(object, &["PUT"]) && path_of(object).is_some_and(|path| !is_replaceable(path, rules))
 }
 
-/// Returns whether `is_record` is true for any object in `value`, at any depth.
-pub(crate) fn has_record(value: &Value, is_record: fn(&Value) -> bool) -> bool {
+/// Returns the path of such a `request`.
+pub(crate) fn path_of(request: &Value) -> Option<&str> {
+    let names = ["url", "uri", "path", "relative_url", "relativeUrl", "endpoint"];
+    let address = names.into_iter().find_map(|name| request.member(name)?.as_text());
+    address?.split('?').next()
+}
+
+/// Returns whether the `arguments` of a general tool are a request whose method may write.
+pub fn has_writing_method(arguments: &str) -> bool {
+    let is_write =
+        |request: Value| has_method(&request, &["DELETE", "PATCH", "POST", "PUT"]) && path_of(&request).is_some();
+    Value::parse(arguments).is_ok_and(is_write)
+}
+
+/// Returns whether `object` replaces records without saying where: as the defaults of a batch, or as a JSON Patch for its
+/// whole document.
+pub(crate) fn replaces_without_address(object: &Value) -> bool {
+    let text = |name: &str| object.member(name)?.as_text();
+    object
+        .member("defaults")
+        .is_some_and(|defaults| has_method(defaults, &["PUT"]))
+        || text("path") == Some("") && matches!(text("op"), Some("add" | "replace"))
+}
+
+pub(crate) fn has_method(request: &Value, methods: &[&str]) -> bool {
+    let mut own_methods = ["method", "httpMethod"]
+        .into_iter()
+        .filter_map(|name| request.member(name)?.as_text());
+    own_methods.any(|own| methods.iter().any(|method| method.eq_ignore_ascii_case(own)))
+}
+
+/// Returns whether `is_wanted` is true for any object in `value`, at any depth.
+pub(crate) fn has_record(value: &Value, is_wanted: &impl Fn(&Value) -> bool) -> bool {
     match value {
-        Value::Array(items) => items.iter().any(|item| has_record(item, is_record)),
-        Value::Object(members) => is_record(value) || members.iter().any(|(_, value)| has_record(value, is_record)),
+        Value::Array(items) => items.iter().any(|item| has_record(item, is_wanted)),
+        Value::Object(members) => is_wanted(value) || members.iter().any(|(_, value)| has_record(value, is_wanted)),
         _ => false,
     }
 }
@@ -105,7 +126,8 @@ pub(crate) fn is_shown_resource(object: &Value) -> bool {
 
 /// Returns whether `object` is the next revision of a document in CouchDB, which replaces the earlier one.
 pub(crate) fn is_revision(object: &Value) -> bool {
-    object.member("_id").is_some() && object.member("_rev").is_some() && object.member("_deleted").is_none()
+    let is_deleted = matches!(object.member("_deleted"), Some(Value::Scalar(flag)) if flag.as_str() == "true");
+    object.member("_id").is_some() && object.member("_rev").is_some() && !is_deleted
 }
 
 /// Returns the name of anything that was not shown whole, and that an update with this `path` and `body` replaces.
@@ -118,7 +140,8 @@ pub(crate) fn find_incomplete<'r>(path: &'r str, body: &'r Value, tokenizer: &To
 /// Returns the list at the end of a `path` such as `/patients/7/drugs`, if it was not shown whole and `body` takes its place.
 fn find_incomplete_list_in<'p>(path: &'p str, body: &Value, tokenizer: &Tokenizer) -> Option<&'p str> {
     let is_patch = matches!(body, Value::Array(items) if items.first().is_some_and(|item| item.member("op").is_some()));
-    let is_member = path.rsplit('/').skip(1).any(has_id);
+    let (record, _) = path.trim_end_matches('/').rsplit_once('/').unwrap_or_default();
+    let is_member = record.split('/').any(has_id) || ends_with_id_of_record(record);
     Some(field_in_path(path))
         .filter(|name| is_member && matches!(body, Value::Array(_)) && !is_patch && loss_of(name, tokenizer).is_some())
 }
@@ -131,7 +154,12 @@ fn find_incomplete_member<'v>(body: &'v Value, tokenizer: &Tokenizer) -> Option<
         Value::Object(members) => members,
         _ => return None,
     };
-    let (operation, new_value) = (body.member("op").and_then(Value::as_text), body.member("value"));
+    if let Some(name) = element_replaced_by(body).filter(|name| loss_of(name, tokenizer) > Some(Loss::Unknown)) {
+        return Some(name);
+    }
+    // SCIM's clients write operations in any case.
+    let operation = body.member("op").and_then(Value::as_text).map(str::to_ascii_lowercase);
+    let (operation, new_value) = (operation.as_deref(), body.member("value"));
     // A single value may be replaced although it was hidden.
     let is_lost = |name: &str, new_value: Option<&Value>| match loss_of(name, tokenizer) {
         Some(Loss::Unknown) => matches!(new_value, Some(Value::Array(_))),
@@ -149,6 +177,9 @@ fn find_incomplete_member<'v>(body: &'v Value, tokenizer: &Tokenizer) -> Option<
         shortened_list_in(path, tokenizer)
             .or(Some(last_name_in(path)).filter(|name| is_replaced && is_lost(name, new_value)))
     };
+    let path = body.member("path").and_then(Value::as_text);
+    let is_in_member = matches!(operation, Some("add" | "replace" | "test"))
+        && path.is_some_and(|path| path != "/" && find_tokens(path).next().is_none());
     let mut stored_members = members.iter().filter(|(name, _)| !has_conditions(name));
     stored_members.find_map(|(name, value)| match (name.as_str(), value) {
         // A FHIRPath Patch has its path in a `valueString`.
@@ -161,7 +192,7 @@ fn find_incomplete_member<'v>(body: &'v Value, tokenizer: &Tokenizer) -> Option<
         }),
         ("$push" | "$addToSet", _) => None,
         // The path of the operation says what its value replaces.
-        ("value", _) if operation.is_some() && body.member("path").is_some() => None,
+        ("value", _) if is_in_member => None,
         (name, value) if replaces_member(value) && is_lost(name, Some(value)) => Some(name),
         (name, _) if let Some(list) = list_in_form(name).filter(|list| loss_of(list, tokenizer).is_some()) => {
             Some(list)
@@ -176,21 +207,13 @@ fn list_in_form(name: &str) -> Option<&str> {
     Some(last_name_in(list))
 }
 
-/// Returns whether a POST to any path is a batch with a PATCH, or a mutation in GraphQL that may change a record.
-pub(crate) fn has_update(body: &Value) -> bool {
-    match body {
-        Value::Array(items) => items.iter().any(has_update),
-        Value::Object(members) => members
-            .iter()
-            .any(|(name, value)| match (name.as_str(), value.as_text()) {
-                ("method", Some(method)) => ["PATCH", "MERGE"]
-                    .iter()
-                    .any(|other| other.eq_ignore_ascii_case(method)),
-                ("query", Some(text)) => is_updating_mutation(text),
-                _ => has_update(value),
-            }),
-        _ => false,
-    }
+/// Returns whether `object` is a PATCH inside a batch, or a mutation in GraphQL that may change a record.
+pub(crate) fn is_update(object: &Value) -> bool {
+    has_method(object, &["PATCH", "MERGE"])
+        || object
+            .member("query")
+            .and_then(Value::as_text)
+            .is_some_and(is_updating_mutation)
 }
 
 fn is_updating_mutation(text: &str) -> bool {
@@ -198,11 +221,12 @@ fn is_updating_mutation(text: &str) -> bool {
     // `createOrderSet` and `visit_set` change nothing.
     let is_updating = |field: Captures<'_>| {
         let words = field_words(&field[1]);
-        let mut verbs = words
-            .first()
-            .into_iter()
-            .chain(words.last().filter(|word| *word != "set"));
-        verbs.any(|word| UPDATING_WORDS.contains(&&**word))
+        let is_among = |word: &String, verbs: &[&str]| verbs.contains(&&**word);
+        let creates = words.first().is_some_and(|word| is_among(word, &CREATING_WORDS));
+        let is_noun =
+            |position: usize, word: &str| word == "set" && position > 0 && (creates || position + 1 == words.len());
+        let mut words = words.iter().enumerate();
+        words.any(|(position, word)| is_among(word, &UPDATING_WORDS) && !is_noun(position, word))
     };
     text.contains("mutation") && FIELD.captures_iter(text).any(is_updating)
 }
@@ -221,7 +245,7 @@ fn find_incomplete_list_in_mutation<'t>(text: &'t str, tokenizer: &Tokenizer) ->
 fn replaces_member(value: &Value) -> bool {
     match value {
         Value::Object(members) => members.is_empty() || value.member("set").is_some(),
-        Value::Scalar(text) => text.as_str().is_empty(),
+        Value::Scalar(text) => text.as_str().is_empty() || text.as_str().starts_with('['),
         _ => true,
     }
 }
@@ -245,6 +269,13 @@ fn shortened_list_in<'p>(path: &'p str, tokenizer: &Tokenizer) -> Option<&'p str
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_general_tool_writes_if_its_method_says_so() {
+        assert!(has_writing_method(r#"{"method":"patch","path":"/patients?id=eq.7"}"#));
+        assert!(!has_writing_method(r#"{"method":"GET","path":"/patients"}"#));
+        assert!(!has_writing_method(r#"{"method":"post"}"#));
+    }
 
     #[test]
     fn only_some_posts_and_tools_create_a_record() {

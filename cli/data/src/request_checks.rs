@@ -13,6 +13,7 @@ use crate::named_people::PEOPLE_MAX;
 use crate::prompts::PROMPT_PATHS;
 use crate::session::refused;
 use crate::stale_integers::IntegerSearch;
+use crate::written_dates::only_finds_records;
 use crate::written_notes::NoteRisk;
 use crate::{Origin, Session, SharedStandIns};
 
@@ -23,7 +24,7 @@ const PARTIAL_WRITE_ADVICE: &str =
 impl Session {
     /// Notes a field of `json` that must not be stored, if the request can write.
     pub(crate) fn check_fields(&self, origin: &mut Origin, json: &str) -> Result<(), symbolon_tokenizer::Error> {
-        let (path, document) = (origin.path.clone(), Value::parse(json)?);
+        let (path, document) = (origin.written_path.clone(), Value::parse(json)?);
         self.search_integers(origin, |search| search.add_json(json, &document));
         if let Some(mut checker) = origin.field_checker(&self.tokenizer.lock()) {
             checker.check_json(&path, document);
@@ -33,7 +34,7 @@ impl Session {
 
     /// Does the same for a query or a form, and for the path.
     pub(crate) fn check_parameters(&self, origin: &mut Origin, form: &str) {
-        let path = origin.path.clone();
+        let path = origin.written_path.clone();
         self.search_integers(origin, |search| search.add_text(&path));
         for (name, value) in form_urlencoded::parse(form.as_bytes()) {
             self.search_integers(origin, |search| search.add_text(&format!("{name} {value}")));
@@ -42,6 +43,21 @@ impl Session {
             checker.check_path(&path);
             checker.check_form(&path, form);
         }
+    }
+
+    /// Returns the real `path` behind a link, with only the segments that are known as names. A refusal may repeat them.
+    pub(crate) fn without_values(&self, path: &str) -> String {
+        let tokenizer = self.tokenizer.lock();
+        let is_name = |segment: &&str| {
+            segment.is_empty()
+                || tokenizer.rules().have_rule_for(segment)
+                || tokenizer.loss_of_member(segment).is_some()
+                || only_finds_records(segment)
+        };
+        let segments = path
+            .split('/')
+            .map(|segment| Some(segment).filter(is_name).unwrap_or("0"));
+        segments.collect::<Vec<_>>().join("/")
     }
 
     fn search_integers(&self, origin: &mut Origin, search: impl FnOnce(&mut IntegerSearch<'_>)) {
@@ -148,12 +164,14 @@ impl Session {
                 "a PUT replaces the whole resource, so it would delete the real dates and the elements that the rules remove; \
                  change single elements with PATCH",
             )),
-            KeyVersion::Two if found.has_unlisted_replacement && !found.is_replaceable => Err(usage(format!(
-                "this write replaces a whole record, so it would delete the real dates and the fields that the rules remove; change \
+            KeyVersion::Two if found.has_unlisted_replacement || found.has_whole_record && !found.is_replaceable => {
+                Err(usage(format!(
+                    "this write replaces a whole record, so it would delete the real dates and the fields that the rules remove; change \
                  single fields with PATCH, or if it loses nothing, the user can list its path or its tool at the top of the rules of {}, \
                  as in may_replace = [\"/visits/*/status\"]",
-                self.rule_set()
-            ))),
+                    self.rule_set()
+                )))
+            }
             _ => Ok(()),
         }
     }

@@ -20,7 +20,7 @@ use symbolon_wire::Code;
 
 use crate::people::{DECISION_LIFETIME, People};
 use crate::related_ids::Ids;
-use crate::replaced_members::{is_replaceable, is_unlisted_replacement, may_update};
+use crate::replaced_members::{has_method, is_replaceable, is_unlisted_replacement, may_update, path_of};
 use crate::rule_set::StoredKeys;
 use crate::{Finder, Origin, RuleSet, SharedStandIns, named_people};
 
@@ -208,6 +208,12 @@ impl Session {
         json: &str,
     ) -> Result<String, symbolon_tokenizer::Error> {
         origin.unsafe_fields.may_update = may_update(tool);
+        let request = Value::parse(json)?;
+        if let Some(path) = path_of(&request).filter(|_| has_method(&request, &["POST"])) {
+            origin.written_path = path.to_owned();
+            origin.unsafe_fields.may_update = may_update(path);
+        }
+        drop(request);
         origin.unsafe_fields.is_replaceable = self.with_rules(|rules| is_replaceable(tool, rules));
         origin.unsafe_fields.has_unlisted_replacement =
             self.with_rules(|rules| is_unlisted_replacement(tool, false, rules));

@@ -138,7 +138,7 @@ impl WrittenDates {
         static NUMBER: LazyLock<Regex> = LazyLock::new(|| compile(r"(?-u)\b\d{4}[\w:.+-]*"));
         static PART_OF_DATE: LazyLock<Regex> = LazyLock::new(|| {
             compile(
-                r"(?i-u)\b(?:date_?format|date_?part|date_trunc|extract|month|strftime|to_char)\s*\(((?u:[^()]){0,100})\)|(\w{1,64})::(?:text|varchar)",
+                r"(?i-u)\b(?:date_?format|date_?part|date_trunc|day|dayofweek|extract|month|quarter|strftime|to_char|week|year)\s*\(((?u:[^)]){0,100})\)|(\w{1,64})::(?:text|varchar)",
             )
         });
         let arguments = PART_OF_DATE

@@ -3,12 +3,13 @@
 
 use std::cell::OnceCell;
 use std::collections::HashSet;
-use std::ops::RangeInclusive;
 
 use symbolon_tokenizer::{RestoredValue, Rules, find_tokens};
 
-/// The lengths of a stand-in, with room for a country code and an extension.
-const DIGITS: RangeInclusive<usize> = 5..=28;
+const DIGITS_MIN: usize = 5;
+const DIGITS_MAX: usize = 19;
+/// The most digits beside a stand-in that can be a country code and an extension.
+const ADDED_DIGITS_MAX: usize = 6;
 
 /// Tells the numbers that a request turns back from all others.
 pub(crate) struct NumberChecker<'a> {
@@ -25,31 +26,36 @@ impl<'a> NumberChecker<'a> {
         }
     }
 
-    /// Returns whether `text` goes to a `field` of the kind `number` as it is, although `new_numbers` does not list that.
+    /// Returns whether `text` has a number that no response of this run has had, and goes to a `field` of the kind `number`
+    /// that `new_numbers` does not list.
     pub(crate) fn is_unlisted(&self, rules: &Rules, field: &str, text: &str) -> bool {
-        let digits = significant_digits(text);
-        DIGITS.contains(&digits.len())
-            && rules.need_known_numbers_in(field)
-            && find_tokens(text).next().is_none()
-            && !self.has_restored_part(&digits)
-    }
-
-    fn has_restored_part(&self, digits: &str) -> bool {
+        if text.bytes().filter(u8::is_ascii_digit).nth(DIGITS_MIN - 1).is_none() || !rules.need_known_numbers_in(field)
+        {
+            return false;
+        }
         let restored_digits = self.restored_digits.get_or_init(|| {
-            let stand_ins = self.restored.iter().map(RestoredValue::stand_in);
+            // A saved conversation can have the stand-ins of an earlier run, which a prompt takes for real numbers.
+            let from_responses = self.restored.iter().filter(|value| !value.is_only_from_prompt());
+            let stand_ins = from_responses.map(RestoredValue::stand_in);
             let numbers = stand_ins.filter(|stand_in| !stand_in.contains(char::is_alphabetic));
             numbers.map(significant_digits).collect()
         });
-        let mut parts =
-            (0..digits.len()).flat_map(|start| (start + 1..=digits.len()).map(move |end| &digits[start..end]));
-        parts.any(|part| restored_digits.contains(part))
+        let mut start = 0;
+        let tokens = find_tokens(text).chain(std::iter::once(text.len()..text.len()));
+        let parts = tokens.map(|token| &text[std::mem::replace(&mut start, token.end)..token.start]);
+        let digits: String = parts.map(significant_digits).collect();
+        let (mut rest, mut unknown_count) = (&*digits, 0);
+        while !rest.is_empty() && unknown_count <= ADDED_DIGITS_MAX {
+            let is_restored = |length: &usize| rest.get(..*length).is_some_and(|part| restored_digits.contains(part));
+            let length = (DIGITS_MIN..=DIGITS_MAX).rev().find(is_restored);
+            unknown_count += usize::from(length.is_none());
+            rest = &rest[length.unwrap_or(1)..];
+        }
+        unknown_count > ADDED_DIGITS_MAX || unknown_count == digits.len() && unknown_count >= DIGITS_MIN
     }
 }
 
 fn significant_digits(text: &str) -> String {
     let digits = text.chars().filter(char::is_ascii_digit);
-    digits
-        .skip_while(|digit| *digit == '0')
-        .take(DIGITS.end() + 1)
-        .collect()
+    digits.skip_while(|digit| *digit == '0').collect()
 }

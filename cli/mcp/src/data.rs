@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use symbolon_cli_common::json::Members;
-use symbolon_data::{Origin, Session, SharedStandIns, TokenizedValues};
+use symbolon_data::{Origin, Session, SharedStandIns, TokenizedValues, has_writing_method};
 use symbolon_tokenizer::{Rules, python};
 use tokio::runtime::Handle;
 
@@ -146,7 +146,7 @@ impl ToolDataFilter {
             let numbers = self.session.check_no_numbers(&self.issued, arguments);
             return numbers.map(|()| line.to_vec()).map_err(|error| error.message.clone());
         }
-        let has_write = has_write(arguments);
+        let has_write = has_write(arguments) || has_writing_method(arguments) && !has_only_query(arguments);
         let mut origin = Origin::new(
             &self.issued,
             has_write || declares_writes != Some(false) && !has_only_query(arguments),

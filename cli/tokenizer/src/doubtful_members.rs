@@ -125,7 +125,7 @@ impl Planner<'_> {
         place.may_be_no_person && fields.has_only_plain_id() && !fields.has_birthday && !fields.has_unclaimed_patient()
     }
 
-    /// Returns the `id` of an object inside a record that has no name, but may be another of the people: it is under a
+    /// Returns the `id` of an object inside a record that has no surname, but may be another of the people: it is under a
     /// word such as `donor`, or under an unknown one with only fields of a person's record.
     pub(crate) fn id_of_nameless_person<'v>(
         &self,
@@ -144,7 +144,8 @@ impl Planner<'_> {
         };
         (self.keys.version() == KeyVersion::Two
             && fields.has_only_plain_id()
-            && !(fields.has_name || fields.has_birthday)
+            && !(fields.has_personal_name || fields.has_birthday)
+            && (!fields.has_name || is_other_person(place.name))
             && (fields.has_kept_value || members.iter().any(|(name, _)| self.rules.have_note_in(name)))
             && is_person_id(id)
             && !is_role_at_work(place.name)

@@ -26,6 +26,7 @@ const DISTINCTIVE_BYTES_MIN: usize = 9;
 pub struct RestoredValue {
     pub(crate) value: String,
     pub(crate) stand_in: String,
+    pub(crate) is_only_from_prompt: bool,
 }
 
 impl RestoredValue {
@@ -37,6 +38,11 @@ impl RestoredValue {
     /// Returns the stand-in.
     pub fn stand_in(&self) -> &str {
         &self.stand_in
+    }
+
+    /// Returns whether only a prompt has had the value, and no response.
+    pub fn is_only_from_prompt(&self) -> bool {
+        self.is_only_from_prompt
     }
 
     /// Returns the forms in which a response may have the value, each with its stand-in.
@@ -52,12 +58,13 @@ impl RestoredValue {
             .value
             .contains(' ')
             .then(|| (self.value.replace(' ', "+"), self.stand_in.clone()));
-        [self].into_iter().chain(
-            other
-                .into_iter()
-                .chain(in_query)
-                .map(|(value, stand_in)| Self { value, stand_in }),
-        )
+        [self]
+            .into_iter()
+            .chain(other.into_iter().chain(in_query).map(|(value, stand_in)| Self {
+                value,
+                stand_in,
+                is_only_from_prompt: false,
+            }))
     }
 }
 
@@ -126,7 +133,7 @@ impl Echoes {
             self.older = std::mem::take(&mut self.newer);
         }
         let mut values = ValueSearcher::default();
-        for RestoredValue { value, stand_in } in restored.into_iter().flat_map(RestoredValue::spellings) {
+        for RestoredValue { value, stand_in, .. } in restored.into_iter().flat_map(RestoredValue::spellings) {
             let (folded, stand_in) = (fold(&value), Arc::<str>::from(stand_in));
             let chars_min = match folded.contains(char::is_alphabetic) {
                 // Most Chinese and Korean surnames have one character.

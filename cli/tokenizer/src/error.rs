@@ -98,6 +98,9 @@ pub enum Error {
     /// A data token directly follows a letter or a digit, so an echo of its value would not be recognized.
     #[error("{0} must not be a part of a word or of a decimal number")]
     TokenInWord(String),
+    /// A stand-in number has percent escapes between its digits, inside a longer argument.
+    #[error("the stand-in {0} does not turn back with percent escapes between its digits; write it as it was shown")]
+    EncodedNumber(String),
     /// A request has a stand-in number that is too short to be told from a real one.
     #[error(
         "{0} could be a stand-in, but has too few digits to be turned back; give its field the kind 'person integer' or 'id integer'"

@@ -12,7 +12,7 @@ use crate::escapes::unescape;
 use crate::field_names::personal_kind;
 use crate::json::is_number;
 use crate::keys::{KeyVersion, Person, PersonToken, is_integer_stand_in};
-use crate::known_values::{AMBIGUOUS_ID, KnownValues};
+use crate::known_values::AMBIGUOUS_ID;
 use crate::note_dates::{NoteDate, find_note_dates};
 use crate::notices::NoticeKind;
 use crate::numbers::{digit_groups, digits_of, without_country_code};
@@ -22,7 +22,7 @@ use crate::related_people::RelatedPerson;
 use crate::rules::{Kind, PersonForm};
 use crate::stand_ins::StandInWriter;
 use crate::text::{Finding, Replacement, disjoint, find_through_escapes, splice, widen};
-use crate::tokenizer::{LARGE_DOCUMENT_FIELDS, StandInKind};
+use crate::tokenizer::{LARGE_DOCUMENT_FIELDS, StandInKind, Tokenizer};
 use crate::{Error, REPLACEMENTS_MAX, TEXT_BYTES_MAX};
 
 /// The most digits with which a kept value equals an id by chance.
@@ -237,21 +237,32 @@ impl StandInWriter<'_> {
 
     /// Treats the message of an error like a prompt. It also loses its dates and all values of its `person`.
     pub(crate) fn error_text(&mut self, text: &str, person: Option<&Arc<Person>>) -> Result<String, Error> {
-        self.text_about_anyone(text, |known_values, text| {
-            let own_values = person.map(|person| known_values.find_for_person(person.token(), text, Kind::Text));
-            let dates = find_iso_dates(text).map(|range| Finding::new(range, Replacement::StandIn(REMOVED.into())));
-            own_values
-                .into_iter()
-                .flatten()
-                .chain(dates.take(REPLACEMENTS_MAX + 1))
-                .collect()
-        })
+        self.text_about_anyone(
+            text,
+            |Tokenizer {
+                 known_values, rules, ..
+             },
+             text| {
+                let own_values = person.map(|person| known_values.find_for_person(person.token(), text, Kind::Text));
+                let other_dates = find_note_dates(text, rules, REPLACEMENTS_MAX + 1)
+                    .into_iter()
+                    .map(|date| date.range);
+                let dates = find_iso_dates(text)
+                    .chain(other_dates)
+                    .map(|range| Finding::new(range, Replacement::StandIn(REMOVED.into())));
+                own_values
+                    .into_iter()
+                    .flatten()
+                    .chain(dates.take(REPLACEMENTS_MAX + 1))
+                    .collect()
+            },
+        )
     }
 
     fn text_about_anyone(
         &mut self,
         text: &str,
-        find_more: impl Fn(&KnownValues, &str) -> Vec<Finding>,
+        find_more: impl Fn(&Tokenizer, &str) -> Vec<Finding>,
     ) -> Result<String, Error> {
         within_limit(text).map_err(|_| Error::TextTooLong)?;
         if self.tokenizer.known_values.has_forgotten_any_value() && self.lookups.names.is_empty() {
@@ -275,7 +286,7 @@ impl StandInWriter<'_> {
                         Replacement::StandIn(self.tokenizer.keys.identifier(&format!("\0number {digits}")).into());
                 }
             }
-            findings.extend(find_more(&self.tokenizer.known_values, text));
+            findings.extend(find_more(self.tokenizer, text));
             let mut findings = self.add_other_findings(text, findings, None);
             // These tokens match no record and never turn back, or a program could get the token for any guess.
             let is_kept = |offset: usize| {

@@ -2,8 +2,9 @@
 
 use crate::document::Part;
 use crate::envelopes::is_wrapper;
-use crate::json::Value;
+use crate::json::{Value, is_identifier};
 use crate::recent::Recent;
+use crate::rules::normalize;
 
 /// The number of names that are remembered.
 const NAMES_MAX: usize = 10_000;
@@ -21,7 +22,7 @@ pub enum Loss {
     Items,
 }
 
-/// The greatest loss of any member with each name.
+/// The greatest loss of any member with each name. As for rules, only letters and digits count.
 pub(crate) struct IncompleteMembers(Recent<String, Loss>);
 
 impl IncompleteMembers {
@@ -47,12 +48,33 @@ impl IncompleteMembers {
         };
         // Such a member has the records of a page, and is no field.
         if self.loss_of(name) < Some(loss) && !is_wrapper(name) {
-            self.0.insert(name.to_owned(), loss, 1);
+            self.0.insert(normalize(name), loss, 1);
+        }
+    }
+
+    /// Does the same for the list in the response to a `path` such as `/patients/7/allergies`, which names it.
+    pub(crate) fn remember_list_at(&mut self, path: &str, part: &Part, value: Option<&Value>) {
+        let parts = path.trim_end_matches('/').trim_end_matches(".json").rsplit_once('/');
+        let Some((_, name)) = parts.filter(|(record, name)| record.contains(char::is_numeric) && is_identifier(name))
+        else {
+            return;
+        };
+        match part {
+            Part::Record(_, part) => self.remember_list_at(path, part, value),
+            Part::Array { .. } => self.remember(name, part, value),
+            Part::Object(members) => {
+                for (member, list) in members.iter().filter(|(_, list)| matches!(list, Part::Array { .. })) {
+                    if let Some(wrapper) = member.printable().filter(|member| is_wrapper(member)) {
+                        self.remember(name, list, value.and_then(|value| value.member(wrapper)));
+                    }
+                }
+            }
+            _ => {}
         }
     }
 
     pub(crate) fn loss_of(&self, name: &str) -> Option<Loss> {
-        self.0.get(name).copied()
+        self.0.get(&normalize(name)).copied()
     }
 }
 

@@ -120,7 +120,8 @@ pub(crate) fn maps_with_keys_of_people(members: &[(String, Value)], rules: &Rule
         .any(|(name, value)| value.is_object() && is_group_of_people(name));
     let has_same_keys = |entries: &[(String, Value)]| {
         let same_count = entries.iter().filter(|(key, _)| ids.contains(key.as_str())).count();
-        2 * same_count >= entries.len().max(1) + usize::from(!has_map)
+        let may_be_chance = !has_map && entries.iter().all(|(key, _)| key.parse::<u32>().is_ok());
+        2 * same_count >= entries.len().max(1) + usize::from(may_be_chance)
     };
     let others = others
         .into_iter()

@@ -7,6 +7,7 @@ use crate::envelopes::is_container;
 use crate::field_words::field_words;
 use crate::json::is_identifier;
 use crate::keys::KeyVersion;
+use crate::known_person::NAME_WORDS_MAX;
 use crate::place::Place;
 use crate::planner::Planner;
 use crate::rules::Kind;
@@ -87,7 +88,13 @@ impl StandInWriter<'_> {
             .of_person(self.tokenizer.token_for_values(*owner));
         known.is_some_and(|known| {
             let member_words = field_words(member);
-            let is_in_name = |word: &&String| word.len() > 1 && known.names().flat_map(words).any(|own| own == *word);
+            let is_in_name = |word: &&String| {
+                known
+                    .names()
+                    .flat_map(words)
+                    .take(NAME_WORDS_MAX)
+                    .any(|own| own == *word)
+            };
             let mut own_words = member_words.iter().filter(is_in_name);
             member_words.len() > 1
                 && own_words

@@ -2,7 +2,7 @@
 
 use crate::envelopes::{NAME_BYTES_MAX, is_wrapper};
 use crate::field_names::{has_own_ids, is_other_role, is_word_for_related_person, personal_kind, precedes_person};
-use crate::field_words::field_words;
+use crate::field_words::{ends_with_word, field_words};
 use crate::json::Value;
 use crate::keys::KeyVersion;
 use crate::rules::{Kind, Rules, normalize};
@@ -216,5 +216,7 @@ pub(crate) fn has_other_owner(field: &str) -> bool {
 pub(crate) fn is_nested_name_of_other(parent: &str, field: &str) -> bool {
     let parent = normalize(parent);
     let is_group = parent.is_empty() || precedes_person(&parent) || GROUPS.iter().any(|end| parent.ends_with(end));
-    is_other_owner(&parent) || field.eq_ignore_ascii_case("name") && !is_group
+    is_other_owner(&parent)
+        || field.eq_ignore_ascii_case("name") && !is_group
+        || ends_with_word(field, ".name") && class_for_name_of(&parent).is_some()
 }

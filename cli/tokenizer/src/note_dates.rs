@@ -24,6 +24,9 @@ const CONNECTIVE: &str = " ?(?:[-–—/&]|to|and|or|through|thru|until|till|bis
 const WORDS_BEFORE_DAY: &str = "after and appointment before between born by date due from of on or seen since the through till to until \
                                 visit mon tue wed thu fri sat sun";
 
+/// The words that follow a quantity, apart from units.
+const COUNTED_WORDS: [&str; 7] = ["calories", "cals", "cells", "copies", "platelets", "steps", "times"];
+
 /// A date in a note.
 pub(crate) struct NoteDate {
     pub(crate) range: Range<usize>,
@@ -70,7 +73,7 @@ impl NamedDate {
         let is_year = YEARS.contains(&self.day.year())
             && !starts_with_unit(after)
             && !["g", "hours", "hrs"].contains(&next_word)
-            && !(date.ends_with("2000") && next_word.ends_with('s'));
+            && !(date.ends_with("2000") && COUNTED_WORDS.contains(&next_word));
         let without_year = date.trim_end_matches(|sign: char| sign.is_ascii_digit());
         let length = match !is_year && without_year.ends_with(char::is_whitespace) {
             true => without_year.trim_end().trim_end_matches(',').len(),
@@ -93,7 +96,8 @@ pub(crate) fn find_note_dates(text: &str, rules: &Rules, count_max: usize) -> Ve
     let named = dates_with_month_names(text).filter(|date| date.is_english);
     let named = named
         .filter(|date| !is_part_of_number(text, date.range.clone()))
-        .map(|date| date.in_note(text));
+        .map(|date| (is_ordinary_word(&text[date.month.clone()]), date.in_note(text)))
+        .filter_map(|(is_word, date)| (!is_word || date.day.is_some()).then_some(date));
     let in_digits = dates_in_digits(text, rules).filter(|date| {
         // This is a series of doses.
         let is_round = ["00", "50"].iter().any(|end| text[date.range.clone()].ends_with(end));
@@ -165,6 +169,11 @@ pub(crate) fn dates_with_month_names(text: &str) -> impl Iterator<Item = NamedDa
         .flat_map(move |order| order.captures_iter(text).filter_map(read))
 }
 
+/// Returns whether `month` may be the verb, or short for "decreased".
+fn is_ordinary_word(month: &str) -> bool {
+    month == "may" || month == "dec"
+}
+
 /// Returns the periods such as `March 14-18, 2026`.
 fn periods_within_month(text: &str) -> impl Iterator<Item = NoteDate> {
     static PERIOD: LazyLock<Regex> = LazyLock::new(|| {
@@ -175,7 +184,13 @@ fn periods_within_month(text: &str) -> impl Iterator<Item = NoteDate> {
     });
     let is_month = |parts: &Captures<'_>| day_of(&format!("1 {} 2000", &parts[1]), None).is_some();
     let periods = PERIOD.captures_iter(text).filter(is_month);
-    periods.filter_map(|parts| Some(NoteDate::uncertain(parts.get(0)?.range())))
+    periods.filter_map(|parts| {
+        let period = parts.get(0)?;
+        let has_dose = starts_with_unit(&text[period.end()..]);
+        Some(NoteDate::uncertain(
+            period.start()..period.end() - " YYYY".len() * usize::from(has_dose),
+        ))
+    })
 }
 
 fn dates_in_digits(text: &str, rules: &Rules) -> impl Iterator<Item = NoteDate> {

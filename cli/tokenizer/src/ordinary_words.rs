@@ -149,6 +149,22 @@ pub(crate) fn is_placeholder(value: &str, is_name: bool) -> bool {
         || !is_name && is_description(value)
 }
 
+/// Returns whether a field for a contact's name has a `value` like "Unable To Obtain" or "Lives Alone". Most of its words
+/// must be ordinary ones, so that "Wife Ann" is still a name.
+pub(crate) fn is_remark(value: &str) -> bool {
+    const WORDS: &str = "adult alone as asked at away brother chart declined divorced friend in law lives married neighbor \
+                         neighbour never obtain obtained passed pay per same see separated single son the this time unable widowed with";
+    let value = value.to_lowercase();
+    let is_ordinary = |word: &&str| {
+        [&PLACEHOLDERS[..], &PLACEHOLDER_WORDS, &RELATIONSHIPS, &STATES]
+            .iter()
+            .any(|list| list.contains(word))
+            || WORDS.split(' ').any(|other| other == *word)
+    };
+    let (ordinary, others): (Vec<&str>, Vec<&str>) = words(&value).partition(is_ordinary);
+    ordinary.len() > others.len() && ordinary.len() > 1
+}
+
 /// Returns whether a folded `value` is like "baby girl" or "nursing home".
 pub(crate) fn is_description(value: &str) -> bool {
     words(value).all(|word| DESCRIPTIONS.contains(&word)) && words(value).nth(1).is_some()

@@ -14,7 +14,7 @@ use crate::field_names::{
     is_word_for_patient, is_word_for_person, is_word_for_relative, kind_of_people, precedes_person,
 };
 use crate::free_text::REMOVED;
-use crate::groups::{is_group, is_other_person};
+use crate::groups::is_group;
 use crate::implied_owners::{Evidence, ImpliedOwner};
 use crate::json::{Value, is_identifier};
 use crate::keys::KeyVersion;
@@ -460,18 +460,12 @@ impl<'a> Planner<'a> {
         ids.map(|id| self.add_person(id)).collect()
     }
 
-    /// Returns the stored person who may be a relative: one with an `id` and a surname or a role such as `donor`, in somebody's record.
+    /// Returns the stored person who may be a relative: one with an `id` and a surname, in somebody's record.
     /// No list has all words for relatives, so only those for staff are exempt.
     pub(crate) fn add_possible_relative(&mut self, fields: &PersonFields<'_, '_>, place: Place<'_>) -> Option<usize> {
         let (id, rule) = fields.own_ids.first().filter(|_| fields.has_only_plain_id())?;
         // No drug has a person's UUID by chance, so any name suffices.
-        (fields.has_personal_name
-            || fields.has_name && !is_named_id(&rule.field)
-            || fields.has_kept_value
-                && place.person.is_some()
-                && self.keys.version() == KeyVersion::Two
-                && is_other_person(place.name))
-        .then_some(())?;
+        (fields.has_personal_name || fields.has_name && !is_named_id(&rule.field)).then_some(())?;
         let is_inside_record = place.person.is_some() && !place.is_fhir && !is_role_at_work(place.name);
         (is_inside_record && self.keys.stores_people() && is_person_id(id)).then(|| self.add_person(id))
     }
@@ -551,9 +545,13 @@ impl<'a> Planner<'a> {
         let is_other_type = type_name(&value).is_some_and(|name| self.rules.describe_only_other_types(name));
         let is_included_other = self.is_included_other(stated_type(&value), place);
         let start = (self.fields.len(), self.appearances.len());
+        let is_measurement =
+            |error: &Value| matches!(error, Value::Scalar(number) if number.as_str().parse::<f64>().is_ok());
         let is_failure = self.is_response
             && self.keys.version() == KeyVersion::Two
-            && value.member("error").is_some_and(|error| !is_no_error(error));
+            && value
+                .member("error")
+                .is_some_and(|error| !is_no_error(error) && !is_measurement(error));
         let part = self.plan(value, place);
         // A doctor or a ward describes none of the people, whose keys their fields would otherwise need.
         for field in self.fields.iter_mut().skip(start.0).take_while(|_| is_included_other) {

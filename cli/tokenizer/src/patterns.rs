@@ -7,7 +7,7 @@ use regex::{Captures, Regex};
 
 use crate::REPLACEMENTS_MAX;
 use crate::envelopes::has_things;
-use crate::field_names::{is_word_for_person, precedes_person};
+use crate::field_names::is_word_for_person;
 use crate::field_words::field_words;
 use crate::keys::{KeyVersion, find_tokens};
 use crate::numbers::{check_digit, digits_of};
@@ -192,11 +192,12 @@ pub(crate) fn find_labelled_names(
     });
     static LABEL: LazyLock<Regex> =
         LazyLock::new(|| crate::compile(r#"["']([^"'\\\n]{1,64})["']\s*:\s*|(?-u:\b([A-Za-z_]\w{0,63}))="#));
-    // The members of any other object than a column of pandas have rules of their own.
+    // The members of any other object than a wrapper or a map by ids have rules of their own.
     static CONTENT: LazyLock<Regex> = LazyLock::new(|| {
-        let item = format!(r"\s*(?:{STRING}|null|None)\s*,?");
+        let item = format!(r"\s*(?:{STRING}|<?[A-Za-z0-9.]{{1,9}}>?)\s*,?");
+        let key = "(?:[A-Za-z_-]*[0-9][A-Za-z0-9_-]*|S|SS|stringValue|value)";
         crate::compile(&format!(
-            r#"^(?:{STRING}|\[(?:{item})*\s*\]|\{{(?:\s*["']?[0-9]+["']?\s*:{item})*\s*\}})"#
+            r#"^(?:{STRING}|\[(?:{item})*\s*\]|\{{(?:\s*["']?{key}["']?\s*:{item})*\s*\}})"#
         ))
     });
     static VALUE: LazyLock<Regex> = LazyLock::new(|| crate::compile(&format!(r"({STRING})(\s*:)?")));
@@ -274,7 +275,8 @@ fn find_names_in_yaml<'t>(
         crate::compile(&format!(r"(?mR)^[ -]*((?-u:\w){{1,64}}): ({word}(?: {word})*)$"))
     });
     // In a transcript, "Patient" is the speaker.
-    let is_field = move |label: &str| has_names(label) && !is_word_for_person(label) && !precedes_person(label);
+    let is_field =
+        move |label: &str| has_names(label) && !(label.starts_with(char::is_uppercase) && is_word_for_person(label));
     LINE.captures_iter(text).filter_map(move |line| {
         let value = line
             .get(2)

@@ -225,13 +225,15 @@ pub(crate) fn has_id_of_person(path: &str) -> bool {
 /// that id, because the number may only tell two namesakes apart.
 pub(crate) fn has_name_and_id(text: &str) -> bool {
     static LABEL: LazyLock<Regex> = LazyLock::new(|| {
-        let (name, id) = (
-            r"\p{L}[\p{L}\p{M}.,'’-]+(?: \p{L}[\p{L}\p{M}.,'’-]+)+",
-            r"#?[\p{L}-]*[0-9][\p{L}0-9-]*",
-        );
-        crate::compile(&format!(
-            r"^(?:{name}(?: ?[(\[](?:\p{{L}}+:? )?{id}[)\]]|(?: [-|/]|:) {id})|{id}(?: [-|/]|:) {name}|\[{id}\] {name}|{id} \({name}\))$"
-        ))
+        let (word, id) = (r"\p{L}[\p{L}\p{M}.,'’-]*", r"#?[\p{L}-]*[0-9][\p{L}0-9-]*");
+        let (name, full_name) = (format!("{word}(?: {word})*"), format!("{word}(?: {word})+"));
+        let forms = [
+            format!(r"{name} ?[(\[](?:\p{{L}}+:? )?{id}[)\]]"),
+            format!("{full_name}(?:(?: [-|/]|:) | #){id}"),
+            format!("{id}(?: [-|/]|:) {full_name}"),
+            format!(r"\[{id}\] {name}|{id} \({name}\)"),
+        ];
+        crate::compile(&format!("^(?:{})$", forms.join("|")))
     });
     text.contains(' ') && LABEL.is_match(text)
 }

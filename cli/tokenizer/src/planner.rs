@@ -441,11 +441,15 @@ impl<'a> Planner<'a> {
         let Some(mut owners) = owners else {
             return Part::LeftOut;
         };
-        owners.second = owners.second.or(nameless_person.filter(|_| owners.people.is_empty()));
+        owners.second = owners
+            .second
+            .or(nameless_person.filter(|_| owners.people.is_empty() && !has_name));
         if owners.people.is_empty() {
             owners.people.extend(subject_id.map(|id| self.add_person(id)));
         }
-        let is_doubtful = has_doubtful_id || owners.is_implied && self.has_doubtful_member(&members, place);
+        let is_doubtful = has_doubtful_id
+            || stored_person.is_some() && owners.people.is_empty()
+            || owners.is_implied && self.has_doubtful_member(&members, place);
         // Fetching the key would log an access to a person who may have nothing to do with this record.
         let is_undecided = self.keys.version() == KeyVersion::Two
             && self.keys.stores_people()

@@ -10,7 +10,7 @@ use crate::field_words::{ends_with_word, field_words, has_id_abbreviation};
 use crate::json::{Value, is_number};
 use crate::keys::KeyVersion;
 use crate::name_owners::class_of_thing_name;
-use crate::ordinary_words::is_answer;
+use crate::ordinary_words::{is_answer, is_remark};
 use crate::person_fields::is_name_of_type;
 use crate::planner::Planner;
 use crate::rules::{Kind, normalize};
@@ -34,8 +34,10 @@ impl Planner<'_> {
                     .or_else(|| personal_kind(names.map(stem_of)))
                     .or_else(|| kind_by_ending(name))
                     .or_else(|| {
-                        (!scalar.canonical().contains(char::is_numeric) && is_heading_of_name(name))
-                            .then_some(Kind::Name)
+                        (!scalar.canonical().contains(char::is_numeric)
+                            && is_heading_of_name(name)
+                            && !is_remark(scalar.canonical()))
+                        .then_some(Kind::Name)
                     })
                     .or_else(|| is_named_relative(name, scalar.canonical()).then_some(Kind::Name))
                     .or_else(|| {
@@ -161,15 +163,10 @@ fn is_heading_of_name(name: &str) -> bool {
 
 /// Returns whether a field such as `spouse` has a `value` like "Ann Lee", and no answer such as "Never Married".
 fn is_named_relative(name: &str, value: &str) -> bool {
-    let is_name = |word: &str| {
-        word.starts_with(char::is_uppercase)
-            && !word.contains(char::is_numeric)
-            && !["never", "no", "none", "not"]
-                .iter()
-                .any(|other| other.eq_ignore_ascii_case(word))
-    };
+    let is_name = |word: &str| word.starts_with(char::is_uppercase) && !word.contains(char::is_numeric);
     value.contains(' ')
         && value.split(' ').all(is_name)
+        && !is_remark(value)
         && ["emergencycontact", "nextofkin", "nok", "spouse"].contains(&&*normalize(name))
 }
 

@@ -432,6 +432,10 @@ impl Tokenizer {
             writer.note_shortened_lists(&document.root);
         }
         let rendered = writer.render(&document.root);
+        if let Ok(value) = &rendered {
+            self.incomplete_members
+                .remember_list_at(&lookups.api_path, &document.root, value.as_ref());
+        }
         if self.tracks_owners() {
             let usual_spellings: HashMap<PersonToken, PersonToken> =
                 document.other_spellings(&self.keys).map(Into::into).collect();

@@ -206,6 +206,8 @@ fn another_patient_without_a_name_is_no_part_of_the_record_around_them() {
         assert!(shown.contains("B20") && !shown.contains("Stone"), "{shown}");
     }
     assert!(!show(true, "donor", json!({"id": 3, "notes": "Mr Stone is stable"})).contains("stable"));
+    let shown = show(true, "duplicate_check", json!({"id": 3, "status": "done"}));
+    assert!(shown.contains("I10") && !shown.contains("done"), "{shown}");
     assert!(show(true, "last_visit", other).contains("B20"));
     assert!(show(true, "pump", json!({"id": 3, "status": "running"})).contains("running"));
 }
@@ -216,6 +218,8 @@ fn a_record_whose_id_has_a_name_beside_it_is_left_out() {
         ("Eve Stone (3)", false),
         ("Stone, Eve [MRN 3]", false),
         ("3 - Eve Stone", false),
+        ("Eve B Stone #3", false),
+        ("Stone (3)", false),
         ("Site 3", true),
     ] {
         let mut run = run_with("patient_id=person; code=keep", KeyVersion::Two);

@@ -71,6 +71,8 @@ fn a_date_in_a_note_moves_in_any_usual_format_or_is_removed() {
             "Pain score 7\n[removed]; Stay:10-[removed]",
         ),
         ("", "4.3.2026 ng tube", "DAY ng tube"),
+        ("", "heparin dec 5 2000 units", "heparin dec 5 2000 units"),
+        ("", "May 1-2 2000 mg", "[removed] 2000 mg"),
         (
             "",
             "Stay March 14-18, 2026; Trisomy 21. June 2024",

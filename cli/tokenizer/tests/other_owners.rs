@@ -207,3 +207,32 @@ fn a_death_that_does_not_apply_is_not_masked() {
         assert_eq!(shown["_deceasedDateTime"].is_object(), is_masked, "{code}");
     }
 }
+
+#[test]
+fn a_remark_in_place_of_a_contact_leaves_its_words_in_notes() {
+    let note = "Unable to walk. Self harm. Husband passed away. Lives alone";
+    for (field, remark) in [
+        ("next_of_kin", "Unable To Obtain"),
+        ("guarantor_name", "Self Pay"),
+        ("spouse", "Passed Away"),
+        ("emergency_contact", "Lives Alone"),
+    ] {
+        let record = json!({"id": 7, "name": "Ann Lee", field: remark, "note": note});
+        assert_eq!(
+            new_run("id=person; name=name; note=text", false).json(&record)["note"],
+            note
+        );
+    }
+}
+
+#[test]
+fn a_member_keeps_its_name_if_a_condition_has_the_same_words() {
+    let record = json!({
+        "id": 7, "name": "Ann Lee", "conditions": [{"name": "High blood pressure"}], "blood_pressure": {"code": "150"},
+    });
+    for version in [KeyVersion::One, KeyVersion::Two] {
+        let fields = crate::rules("id=person; name=name; conditions.name=name; code=keep");
+        let shown = Run::with_keys(fields, false, version).json(&record);
+        assert_eq!(shown["blood_pressure"]["code"], "150", "{shown}");
+    }
+}

@@ -301,3 +301,10 @@ fn a_version_is_no_date_and_only_harmless_fields_are_kept() {
         assert!(rules.contains(rule), "{rules}");
     }
 }
+
+#[test]
+fn a_page_of_hal_and_the_author_of_a_page_get_no_misleading_rules() {
+    let page = r#"{"_embedded":{"patients":[{"id":"a","lastName":"Lee"}],"visits":[{"id":"b"}]},"page":{"number":0}}"#;
+    assert_eq!(propose(page), "id=person; lastName=name; visits.id=id; number=?");
+    assert!(!propose(r#"{"object":"page","id":"a","created_by":{"object":"user","id":"b"}}"#).contains("person"));
+}

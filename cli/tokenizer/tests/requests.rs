@@ -745,3 +745,24 @@ fn an_id_keeps_its_type_in_a_filter_that_is_a_string() {
     let restored = run.issued.restore_arguments(&json!({"filter": filter}).to_string());
     assert_eq!(restored.unwrap(), r#"{"filter":"{\"patient_id\":7}"}"#);
 }
+
+#[test]
+fn a_number_is_marked_if_only_a_prompt_has_had_it_and_is_refused_with_percent_escapes() {
+    let mut run = Run::new("id=person; phone=number");
+    let record = run.json(&serde_json::json!({"id": 7, "phone": "+1 617 555 0142"}));
+    let known = record["phone"].as_str().unwrap();
+    let mut stand_ins = Vec::new();
+    let text = "+1 617 555 0142, or else +1 617 555 0199";
+    let shown = run.tokenizer.tokenize_text(text, &run.lookups, &mut stand_ins).unwrap();
+    run.issued.remember_from_prompt(stand_ins);
+    assert_eq!(run.issued.restore(&shown).unwrap(), text);
+    let restored = run.issued.take_restored();
+    assert!(
+        restored
+            .iter()
+            .map(|value| value.is_only_from_prompt())
+            .eq([false, true])
+    );
+    let path = format!("/patients?phone=eq.{}", known.replace('+', "%2B").replace(' ', "%20"));
+    assert!(run.issued.restore(&path).is_err());
+}

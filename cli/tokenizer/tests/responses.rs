@@ -115,3 +115,13 @@ fn the_visits_of_a_separate_query_do_not_belong_to_the_patient_beside_them() {
         assert_eq!(shown.to_json().contains("B20"), has_visit);
     }
 }
+
+#[test]
+fn an_error_loses_its_dates_in_any_usual_format() {
+    let mut run = Run::new("id=person; message=keep");
+    run.lookups.is_error = true;
+    for date in ["2026-03-14", "03/14/2026", "March 14, 2026", "14.3.2026"] {
+        let shown = run.json(&serde_json::json!({"message": format!("Admitted on {date}")}));
+        assert_eq!(shown["message"], "Admitted on [removed]");
+    }
+}

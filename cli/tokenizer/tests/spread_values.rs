@@ -115,6 +115,9 @@ fn a_name_is_found_under_its_ruled_field_in_python_in_yaml_and_in_columns() {
             "- gender: Female\n  nachname: _\n",
         ),
         ("Patient: Penicillin", "Patient: Penicillin"),
+        ("patient: Okafor", "patient: _"),
+        ("{'patient': {0: 'Okafor', 1: nan}}", "{'patient': {0: '_', 1: nan}}"),
+        (r#"{"patient":{"S":"Okafor"}}"#, r#"{"patient":{"S":"_"}}"#),
         (
             r#"{"patient":{"gender":"Female"}}"#,
             r#"{"patient":{"gender":"Female"}}"#,

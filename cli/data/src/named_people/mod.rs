@@ -121,6 +121,7 @@ pub(crate) fn in_form(form: &str, path: &str, rules: &Rules, ids: &mut Vec<Strin
             ids,
         );
     }
+    let earlier_count = ids.len();
     let embedded_tables = loosely_embedded_tables(form);
     for (name, values) in parameters().filter(|(_, value)| only_table(value).is_none()) {
         let values = without_aliases(&values, &aliases);
@@ -164,7 +165,9 @@ pub(crate) fn in_form(form: &str, path: &str, rules: &Rules, ids: &mut Vec<Strin
             .is_some_and(|(table, _)| embedded_tables.contains(table));
         add_all(named, is_widened || is_embedded, ids);
     }
-    if !ids.is_empty() && parameters().any(|(name, value)| is_widening_setting(&name, &value)) {
+    if !ids.is_empty() && parameters().any(|(name, value)| is_widening_setting(&name, &value))
+        || ids.len() > earlier_count && has_widening_operator(path)
+    {
         add(OTHER_PEOPLE, ids);
     }
     if ids.is_empty() {
@@ -175,6 +178,24 @@ pub(crate) fn in_form(form: &str, path: &str, rules: &Rules, ids: &mut Vec<Strin
         });
         add_all(named.collect(), true, ids);
     }
+}
+
+/// Returns whether the end of a `path` says how its parameters are compared, as `findByPatientIdNot` and `exclude` do.
+fn has_widening_operator(path: &str) -> bool {
+    const OTHER_WORDS: [&str; 8] = [
+        "containing",
+        "ending",
+        "excluding",
+        "greater",
+        "less",
+        "other",
+        "others",
+        "starting",
+    ];
+    let words = field_words(path.trim_end_matches('/').rsplit('/').next().unwrap_or_default());
+    words
+        .iter()
+        .any(|word| is_widening(word) || OTHER_WORDS.contains(&&**word))
 }
 
 /// Returns whether the parameter `name` of a request for `path` is written in Kibana's query language.
@@ -281,11 +302,29 @@ pub(crate) fn subject_of_batch(body: &Value) -> Option<&str> {
 
 /// Returns whether a parameter or a member such as `operator=or` makes the conditions beside it select other people too.
 fn is_widening_setting(name: &str, value: &str) -> bool {
-    const SETTINGS: [&str; 7] = ["op", "operator", "m", "match", "logic", "combinator", "conjunction"];
+    const SETTINGS: [&str; 8] = [
+        "op",
+        "operator",
+        "m",
+        "match",
+        "logic",
+        "combinator",
+        "conjunction",
+        "satisfy",
+    ];
     let words = field_words(name);
     let is_setting = |word: &String| SETTINGS.contains(&&**word);
     match &*words {
-        [word] if word == "or" => true,
+        // An `or_number` is that of an operating room.
+        [word, rest @ ..]
+            if word == "or"
+                && (rest.is_empty()
+                    || name.contains("__")
+                    || name.contains('[')
+                    || rest.iter().all(|word| is_syntax(word))) =>
+        {
+            true
+        }
         [word] if ["exclude", "invert", "negate", "omit"].contains(&&**word) => ["1", "true"].contains(&value),
         [word] if word == "include" => includes_others(value),
         [word, _, ..] if word == "include" && ["1", "true"].contains(&value) => selects_others(name),

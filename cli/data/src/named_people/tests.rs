@@ -318,3 +318,19 @@ fn a_condition_inside_a_computation_or_beside_a_flag_selects_others() {
         selects_others("get_spouse_visits") && selects_others("get_similar_cases") && !selects_others("get_visits")
     );
 }
+
+#[test]
+fn an_operator_in_a_path_or_beside_a_filter_can_select_other_people() {
+    for (path, form, expected) in [
+        ("/visits/search/findByPatientId", "patientId=7", "7"),
+        ("/visits/search/findByPatientIdNot", "patientId=7", "7 "),
+        ("/visits/search/findByPatientIdGreaterThan", "patientId=7", "7 "),
+        ("/visits", "patient_id=7&satisfy=any", "7 "),
+        ("/visits", "patient_id=7&or__status=open", "7 "),
+        ("/visits", "patient_id=7&or_number=3", "7"),
+    ] {
+        let mut ids = Vec::new();
+        in_form(form, path, &Rules::default(), &mut ids);
+        assert_eq!(ids.join(" "), expected, "{path}?{form}");
+    }
+}

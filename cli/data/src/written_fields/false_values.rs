@@ -13,11 +13,7 @@ impl FieldChecker<'_> {
     }
 
     pub(super) fn note_text(&mut self, field: &str, text: &str, is_paired: bool) {
-        if is_paired
-            && !self.is_in_read
-            && !self.may_be_search
-            && self.numbers.is_unlisted(self.tokenizer.rules(), field, text)
-        {
+        if !self.is_in_read && !self.may_be_search && self.numbers.is_unlisted(self.tokenizer.rules(), field, text) {
             self.found.with_unlisted_number.get_or_insert_with(|| field.to_owned());
         }
         let dates = match self.is_in_read {

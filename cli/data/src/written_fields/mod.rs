@@ -17,7 +17,7 @@ use crate::named_people::{
     has_syntax_of_storing, is_call, may_have_statement, resembles_storing, stored_values, with_bound_values,
 };
 use crate::replaced_members::{
-    find_incomplete, has_record, has_unlisted_replacement, has_update, is_revision, is_shown_resource,
+    find_incomplete, has_record, is_revision, is_shown_resource, is_unlisted_put, is_update, replaces_without_address,
 };
 use crate::update_expressions::updated_attributes;
 use crate::write_conditions::{has_conditions, may_be_abbreviation, reach_of_mutation, widens_selection};
@@ -65,6 +65,8 @@ pub(crate) struct UnsafeFields {
     pub(crate) replaces_shown_record: bool,
     /// Whether it replaces any record, and `may_replace` in the rules does not list it.
     pub(crate) has_unlisted_replacement: bool,
+    /// Whether its body takes the place of a record, which `may_replace` must permit for its path or its tool.
+    pub(crate) has_whole_record: bool,
     /// Whether `may_replace` lists its path or its tool.
     pub(crate) is_replaceable: bool,
     /// Whether the request may change a record that exists.
@@ -197,11 +199,14 @@ impl<'a> FieldChecker<'a> {
 
     /// Notes whether a `document` that is sent to `path` replaces anything that the program has seen only in part.
     fn check_replacements(&mut self, path: &str, document: &Value) {
-        self.found.has_unlisted_replacement |= has_unlisted_replacement(document, self.tokenizer.rules());
-        self.found.may_update |= has_update(document);
+        let rules = self.tokenizer.rules();
+        self.found.has_unlisted_replacement |= has_record(document, &|request| is_unlisted_put(request, rules));
+        self.found.may_update |= has_record(document, &is_update);
         // Unlike a PATCH, a POST or a tool does not say that it merges.
-        self.found.has_unlisted_replacement |= !self.found.is_certain_write
-            && (has_record(document, is_revision) || self.found.may_update && has_record(document, is_shown_resource));
+        self.found.has_whole_record |= has_record(document, &replaces_without_address)
+            || !self.found.is_certain_write
+                && (has_record(document, &is_revision)
+                    || self.found.may_update && has_record(document, &is_shown_resource));
         if self.found.may_update
             && let Some(name) = find_incomplete(path, document, self.tokenizer)
         {

@@ -185,7 +185,10 @@ impl SampleField {
             Some("link") if ["website", "homepage", "blog"].iter().any(|word| name.contains(word)) => "id",
             // A page has links and a number under names that a person's fields have too.
             Some("name") if self.mostly(|value| value.starts_with('/') || value.contains("://")) => "link",
-            Some("number") if name == "number" && self.parents.is_empty() && self.values == ["0"] => {
+            Some("number")
+                if name == "number"
+                    && (self.parents.is_empty() && self.values == ["0"] || self.parents == ["page"]) =>
+            {
                 return Guess::Unknown;
             }
             // Other digits would pass for a real result.

@@ -13,6 +13,7 @@ use crate::field_names::{
 };
 use crate::json::{Scalar, Value, is_identifier};
 use crate::known_person::is_code_or_date;
+use crate::name_owners::is_actor;
 use crate::ordinary_words::is_answer;
 use crate::person_fields::{is_named_id, is_renamed_id, key_of_reference, single_id, without_key_word};
 use crate::planner::type_name;
@@ -187,7 +188,13 @@ impl Sample {
                 let parent = path.last().map_or("", String::as_str);
                 self.forms
                     .add(members, parent, has_other_role || is_thing && !is_person, is_column);
-                if !has_other_role {
+                // A type such as `user` does not make the author of a page its person.
+                let is_author = own_type.is_some()
+                    && path
+                        .get(..depth)
+                        .and_then(<[_]>::last)
+                        .is_some_and(|name| is_actor(name));
+                if !has_other_role && !is_author {
                     self.add_candidates(members, path, own_type.is_some() || is_thing);
                 }
                 path.truncate(depth);
@@ -535,6 +542,18 @@ impl Sample {
             };
             if wrapper.is_some_and(|wrapper| wrapper == "node" || neighbours().any(|other| !other.is_person))
                 && neighbours().any(|other| other.is_person)
+            {
+                return field.name.clone();
+            }
+            // An API returns the same record outside its list.
+            let is_among_people = field
+                .parents
+                .last()
+                .is_some_and(|list| list.ends_with('s') && is_word_for_people(&normalize(list)));
+            if name == "id"
+                && field.is_person
+                && is_among_people
+                && field.parents.iter().any(|name| name == "_embedded")
             {
                 return field.name.clone();
             }

@@ -53,6 +53,7 @@ struct Original {
     has_other_owner: bool,
     /// Whether it stands for different values, as two people's email addresses that differ only in case do.
     is_ambiguous: bool,
+    is_only_from_prompt: bool,
     /// Whether the stand-in has the form of a decimal number.
     has_one_point: bool,
     /// The latest type in JSON, and the one before it that differs, each with a checksum of its field's name.
@@ -129,11 +130,15 @@ impl IssuedStandIns {
                 stand_in.value.clone_from(&earlier.value);
             }
         }
-        self.remember(stand_ins);
+        self.add(stand_ins, true);
     }
 
     /// Remembers stand-ins that are about to be shown.
     pub fn remember(&mut self, stand_ins: Vec<StandIn>) {
+        self.add(stand_ins, false);
+    }
+
+    fn add(&mut self, stand_ins: Vec<StandIn>, is_from_prompt: bool) {
         let significant_digits = |number: &str| digits_of(number).trim_start_matches('0').to_owned();
         for StandIn {
             shown,
@@ -184,6 +189,7 @@ impl IssuedStandIns {
                     is_personal || differs_in_fraction || owners.is_some_and(|(first, second)| first != second);
                 earlier.is_ambiguous || is_other && matches!(form, Form::Token) && !earlier.value.nfc().eq(value.nfc())
             });
+            let is_only_from_prompt = is_from_prompt && earlier.is_none_or(|earlier| earlier.is_only_from_prompt);
             let has_other_owner = earlier.is_some_and(|earlier| {
                 earlier.has_other_owner
                     || earlier
@@ -210,6 +216,7 @@ impl IssuedStandIns {
                 record_owner,
                 has_other_owner,
                 is_ambiguous,
+                is_only_from_prompt,
                 has_one_point,
                 json_types,
             };
@@ -300,7 +307,12 @@ impl IssuedStandIns {
         let result = self.restore_json(&without_tokens);
         let (restored, _) = (self.take_restored(), self.take_owners());
         match result {
-            Err(Error::ShortNumber(number) | Error::UnknownToken(number) | Error::TokenInWord(number)) => Some(number),
+            Err(
+                Error::ShortNumber(number)
+                | Error::UnknownToken(number)
+                | Error::TokenInWord(number)
+                | Error::EncodedNumber(number),
+            ) => Some(number),
             _ => restored.into_iter().next().map(|number| number.stand_in),
         }
     }
@@ -322,6 +334,7 @@ impl IssuedStandIns {
             self.restored.push(RestoredValue {
                 value: link.clone(),
                 stand_in: argument.to_owned(),
+                is_only_from_prompt: false,
             });
             return Ok(link);
         }
@@ -347,6 +360,15 @@ impl IssuedStandIns {
         )?;
         replacements.extend(urn.map(|(start, original)| (start..argument.len(), original.value.clone(), original)));
 
+        if argument.contains("%2") && !argument.contains(' ') {
+            let (decoded, mut numbers) = (percent_decode_str(argument).decode_utf8_lossy(), Vec::new());
+            self.find_numbers(&decoded, 0..decoded.len(), &mut numbers)?;
+            let found: HashSet<&str> = replacements.iter().map(|(.., original)| &*original.value).collect();
+            if let Some((range, ..)) = numbers.iter().find(|(.., original)| !found.contains(&*original.value)) {
+                return Err(Error::EncodedNumber(decoded[range.clone()].to_owned()));
+            }
+        }
+
         const CONTEXT_BYTES: usize = 32;
         // An echo of a short value is not looked for inside a decimal number.
         let is_in_decimal = |(range, value, _): &&(Range<usize>, String, &Original)| {
@@ -367,6 +389,7 @@ impl IssuedStandIns {
             restored.push(RestoredValue {
                 value: value.clone(),
                 stand_in: argument[range.clone()].to_owned(),
+                is_only_from_prompt: original.is_only_from_prompt,
             });
         }
         let result = splice(
@@ -601,6 +624,7 @@ impl IssuedStandIns {
             self.restored.push(RestoredValue {
                 value: restored.clone(),
                 stand_in: decoded.into_owned(),
+                is_only_from_prompt: false,
             });
         }
         // A value inside a longer argument has no delimiter, so each one is the program's own.

@@ -422,13 +422,14 @@ impl Rules {
         is_kept(name) == Some(true) && is_kept(&format!("{parent}.{name}")) == Some(false)
     }
 
-    /// Returns the field of the rule for the member at `path`, if that names a parent too, and keeps values, notes or dates.
+    /// Returns the field of the rule for the member at `path`, if that names a parent too, and has kept values, notes, numbers or dates.
     pub fn field_with_parent(&self, path: &[String]) -> Option<&str> {
         let mut field_path = FieldPath::default();
         path.iter().for_each(|name| field_path.push(name));
         let rule = self.for_path(&field_path).filter(|_| !self.writes_fhir())?;
         let has_parent = normalize(&rule.field).len() > normalize(path.last()?).len();
-        (has_parent && matches!(rule.kind, Kind::Keep | Kind::Text | Kind::Date(_))).then_some(&*rule.field)
+        (has_parent && matches!(rule.kind, Kind::Keep | Kind::Text | Kind::Number | Kind::Date(_)))
+            .then_some(&*rule.field)
     }
 
     /// Returns whether a member of this name has free text.
