@@ -62,7 +62,7 @@ KINDS_BY_PATH = {
     r"MolecularSequence\.(variant\.(\w+Allele|cigar)|referenceSeq\.genomeBuild)": "keep",
     r"Coding\.display": "term",
     r"CodeableConcept\.text|QuestionnaireResponse\.item\.text|Observation\.referenceRange\.text": "label",
-    r"Device\.(manufacturer|\w+Number|deviceName\.name|\w+\.(version|value))|Media\.deviceName": "label",
+    r"Device\.(manufacturer|\w+Number|\w+\.(version|value))|Media\.deviceName": "label",
     r"Immunization.*\.(lotNumber|series|doseNumberString|seriesDosesString)|NutritionOrder\..*roductName": "label",
     r"Composition\.section\.title|AuditEvent\.entity\.detail\.type|ResearchSubject\.\w+Arm": "label",
     r"VisionPrescription\.lensSpecification\.(color|brand)": "label",

@@ -509,3 +509,21 @@ async fn a_column_of_names_is_not_taken_for_ids_and_a_transposed_table_is_refuse
         (symbolon data hide ids turned.csv 2>&1 || true) | grep 'a field on each line'",
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_patients_of_a_bulk_export_are_read_first() {
+    let world = World::with_a_bot().await;
+    let patient = r#"{"resourceType":"Patient","id":"9","name":[{"family":"Kimura","given":["Annika"]}]}"#;
+    let condition = r#"{"resourceType":"Condition","code":{"text":"Annika Kimura has asthma"},"subject":{"reference":"Patient/9"}}"#;
+    fs::write(world.path("Patient.ndjson"), patient).unwrap();
+    fs::write(world.path("Condition.ndjson"), condition).unwrap();
+    world.expect_exit(
+        0,
+        "symbolon data add fhir --like fhir --yes && symbolon data hide fhir Condition.ndjson Patient.ndjson > copy",
+    );
+    let copy = fs::read_to_string(world.path("copy")).unwrap();
+    assert!(
+        copy.lines().count() == 2 && copy.contains("has asthma") && !copy.contains("Kimura"),
+        "{copy}"
+    );
+}

@@ -12,11 +12,11 @@ use symbolon_cli_common::output::{format_count, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::Client;
 use symbolon_client::renewal::Schedule;
-use symbolon_tokenizer::{FormCounts, Format, RecordReader};
+use symbolon_tokenizer::{FormCounts, Format, RecordReader, Rules};
 use symbolon_wire::Code;
 
 use crate::Origin;
-use crate::input::{Input, TableOptions};
+use crate::input::{Input, TableOptions, begins_with_patient};
 use crate::session::{Batch, refused};
 use crate::{Finder, RuleSet, Session, SessionOptions};
 
@@ -104,7 +104,18 @@ async fn hide_files(hide: &Hide, session: &Session) -> Result<(), Error> {
     if hide.files.len() + hide.names_from.len() > 1 {
         session.remember_more_people();
     }
-    let name_files = hide.names_from.iter().map(|path| (path, Output::Discarded));
+    // The shell puts a bulk export's conditions before its patients.
+    let is_fhir = session.with_rules(Rules::writes_fhir);
+    let has_patients = |path: &&PathBuf| is_fhir && begins_with_patient(path);
+    let later_files = hide.files.iter().skip_while(has_patients);
+    let patient_files: Vec<&PathBuf> = later_files
+        .filter(|path| has_patients(path) && !hide.names_from.contains(path))
+        .collect();
+    let name_files = hide
+        .names_from
+        .iter()
+        .chain(patient_files)
+        .map(|path| (path, Output::Discarded));
     for (path, output) in name_files.chain(hide.files.iter().map(|path| (path, output))) {
         let mut reader = hide.tables.new_reader();
         let mut input = Input::open(path)?;

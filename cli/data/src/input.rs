@@ -1,12 +1,13 @@
 //! Reads a file or standard input in chunks, without blocking the connections to the cluster.
 
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::{self, BufRead as _, BufReader, Read};
 use std::path::Path;
 
 use clap::Args;
 use symbolon_cli_common::failure::{Error, file};
 use symbolon_tokenizer::RecordReader;
+use symbolon_tokenizer::json::Value;
 use tokio::sync::mpsc;
 
 const CHUNK_BYTES: usize = 64 * 1024;
@@ -62,6 +63,18 @@ impl<'a> Input<'a> {
         let chunk = self.chunks.recv().await.unwrap_or_else(|| Ok(Vec::new()));
         chunk.map_err(|error| file(self.path, &error))
     }
+}
+
+/// Returns whether `path` is a regular file, and so can be read twice, whose first line is a FHIR patient. Errors are
+/// reported when its turn comes.
+pub(crate) fn begins_with_patient(path: &Path) -> bool {
+    const LINE_BYTES_MAX: u64 = 1024 * 1024;
+    let first_line = || {
+        let file = File::open(Some(path).filter(|path| *path != Path::new("-") && path.is_file())?).ok()?;
+        BufReader::new(file.take(LINE_BYTES_MAX)).lines().next()?.ok()
+    };
+    let resource = first_line().and_then(|line| Value::parse(line.trim_start_matches('\u{feff}')).ok());
+    resource.is_some_and(|resource| resource.member("resourceType").and_then(Value::as_text) == Some("Patient"))
 }
 
 /// Parses the value of `--encoding`.

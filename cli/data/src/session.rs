@@ -695,6 +695,7 @@ fn share_found_names(lookups: &mut Lookups) {
 fn explain_omission(Notice { kind, field }: &Notice) -> Error {
     let field = printable(field);
     match kind {
+        NoticeKind::UnknownResource => usage("the type of this resource is not in FHIR R4, and no rule shows any of its elements"),
         NoticeKind::Modified => usage("a resource has a modifier that the rules cannot keep")
             .next("add a rule for a flag that R4 does not define; a modifierExtension cannot be tokenized"),
         NoticeKind::TwoIds => usage(format!("it is unclear whether 'id' or '{field}' says whose record it is")).next(

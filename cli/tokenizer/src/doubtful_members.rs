@@ -89,6 +89,17 @@ pub(crate) struct UndecidedMember {
     removed_values: Vec<(ValueClass, String)>,
 }
 
+impl UndecidedMember {
+    /// Returns one for another patient's `name` in the record of `person`, under whose key it must not be stored.
+    pub(crate) fn with_name(person: usize, name: &str) -> Self {
+        Self {
+            person: Some(person),
+            fields: Vec::new(),
+            removed_values: vec![(ValueClass::Alias, name.to_owned())],
+        }
+    }
+}
+
 impl Tokenizer {
     /// Remembers the values of such members as nobody's. Their person may have been erased, so no token may reveal them.
     pub(crate) fn remember_undecided_values(&mut self, document: &Document) {

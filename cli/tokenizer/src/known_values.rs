@@ -23,9 +23,9 @@ use crate::recent::Recent;
 use crate::rules::Kind;
 use crate::spread_names::{neighbouring_values, separated_values, values_in_columns};
 use crate::text::{Finding, FoldedText, Replacement, fold, is_unspaced, words};
-use crate::units::without_dose;
+use crate::units::{is_unit, without_dose};
 use crate::value_classes::ValueClass;
-use crate::value_forms::{find_with_other_separators, joined_groups, other_forms};
+use crate::value_forms::{find_street, find_with_other_separators, joined_groups, other_forms};
 use crate::value_searcher::ValueSearcher;
 use crate::{Error, REPLACEMENTS_MAX};
 
@@ -376,8 +376,9 @@ impl KnownValues {
                 .iter()
                 .filter(|(class, _)| !class.is_name() && *class != ValueClass::Birthday);
             for (class, value) in values.take(REGROUPED_VALUES_MAX) {
-                let ranges =
-                    find_with_other_separators(value, &folded.text).filter_map(|range| folded.whole_words(range));
+                let ranges = find_with_other_separators(value, &folded.text)
+                    .chain(find_street(value, &folded.text))
+                    .filter_map(|range| folded.whole_words(range));
                 let room = (REPLACEMENTS_MAX + 1).saturating_sub(others.len());
                 others.extend(
                     ranges
@@ -389,6 +390,7 @@ impl KnownValues {
         // A search that has reached the limit must still exceed it.
         if names.len() <= REPLACEMENTS_MAX {
             remove_negations(text, &mut names);
+            names.retain(|name| !is_unit(text, &name.range));
         }
         let word_of = |name: &Finding| fold(&text[name.range.clone()]);
         let has_two_words = || {

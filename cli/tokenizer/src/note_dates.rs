@@ -238,6 +238,15 @@ fn is_part_of_word(text: &str, range: Range<usize>) -> bool {
         || after.strip_prefix('_').unwrap_or(after).starts_with(is_letter)
 }
 
+/// Returns whether an underscore joins the ISO date at `range` to a word, or a letter follows it that begins no time.
+pub(crate) fn touches_word(text: &str, range: &Range<usize>) -> bool {
+    let (before, after) = (&text[..range.start], &text[range.end..]);
+    let is_in_word = |sign: char| sign.is_ascii_alphanumeric();
+    before.strip_suffix('_').is_some_and(|word| word.ends_with(is_in_word))
+        || after.strip_prefix('_').is_some_and(|word| word.starts_with(is_in_word))
+        || range.len() == "YYYY-MM-DD".len() && after.starts_with(is_in_word) && !after.starts_with(['T', 'Z'])
+}
+
 /// Returns whether a number after the text `before` it is a day, and no stage or result.
 fn introduces_day(before: &str) -> bool {
     let before = before.trim_end_matches([' ', ':']);

@@ -45,6 +45,8 @@ pub enum NoticeKind {
     Unpaired,
     /// The field is a FHIR modifier that cannot be kept. Without it, its resource could mean the opposite.
     Modified,
+    /// The resource has a type that FHIR R4 lacks.
+    UnknownResource,
     /// The record needs a stored key, but this field does not say whose.
     Unidentified,
     /// The record needs a stored key, but this field has a number in scientific notation.
@@ -123,8 +125,11 @@ impl NoticeKind {
                 "moved years or months from their last day, so they can seem to follow a death or another date within them"
             }
             Self::PossibleEcho => "removed values that may repeat a name or an id that the program has written",
-            Self::KnownNumber => "removed numbers, codes and systems that have a known value of their patient",
+            Self::KnownNumber => {
+                "removed numbers, codes and systems that have a date or a known value of their patient"
+            }
             Self::Unpaired => "removed lists that may pair by position with records that were left out",
+            Self::UnknownResource => "left out resources whose type is not in FHIR R4",
             Self::Modified => "left out resources that could mean something else without",
             Self::Unidentified => "left out records whose person cannot be identified by",
             Self::Rounded => {

@@ -415,6 +415,12 @@ impl<'v, 'r> PersonFields<'v, 'r> {
 
 /// Returns `name` without the table in `visits.patient_id`, `visit_patient_id` or `v_patient_id`, and with `pt_` written out.
 fn with_word_for_person_first(name: &str) -> Cow<'_, str> {
+    // FileMaker and Power BI name the table too, and a byte order mark can have been read as Windows-1252.
+    let name = name
+        .rsplit([':', '[', '¿'])
+        .next()
+        .filter(|column| column.len() > "id]".len())
+        .unwrap_or(name);
     let name = without_key_word(
         name.rsplit_once('.')
             .map_or(name, |(_, column)| if column.len() > 3 { column } else { name }),

@@ -327,6 +327,14 @@ pub(crate) fn has_thousands(text: &str) -> bool {
     groups.next().is_some_and(is_first) && groups.all(|group| group.len() == 3 && has_digits(group))
 }
 
+/// Returns whether `text` is an integer as German, Swiss or Indian spreadsheets write it. `1.001` may be a decimal number.
+fn has_national_groups(text: &str) -> bool {
+    static INTEGER: LazyLock<Regex> = LazyLock::new(|| {
+        crate::compile(r"^[1-9](?:[0-9]{0,2}(?:(?:\.[0-9]{3}){2,}|(?:’[0-9]{3})+)|[0-9]?(?:,[0-9]{2})+,[0-9]{3})$")
+    });
+    INTEGER.is_match(text)
+}
+
 /// Returns the id inside `="00123"`, `'00123` or `123.00`, as spreadsheets write it.
 fn id_in_spreadsheet(text: &str) -> Option<&str> {
     let formula = || text.strip_prefix("=\"")?.strip_suffix('"');
@@ -377,7 +385,11 @@ pub fn usual_spelling(id: &str) -> Option<String> {
     } else if id.strip_prefix('-') == Some(&digits) && digits.len() >= GROUPED_DIGITS_MIN {
         // A sign is no separator.
         format!("-{:0>1}", digits.trim_start_matches('0'))
-    } else if digits == id || has_thousands(id) || !has_letters && digits.len() >= GROUPED_DIGITS_MIN {
+    } else if digits == id
+        || has_thousands(id)
+        || has_national_groups(id)
+        || !has_letters && digits.len() >= GROUPED_DIGITS_MIN
+    {
         format!("{:0>1}", digits.trim_start_matches('0'))
     } else if id.contains('@') {
         id.to_lowercase()

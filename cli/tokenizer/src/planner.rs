@@ -296,6 +296,10 @@ impl<'a> Planner<'a> {
         let (earlier_mentions, earlier_appearances) = (self.mentioned_people.len(), self.appearances.len());
         // Another spelling is meant for an element or a column, as `location` is.
         let removes_type = |rule: &Arc<Rule>| rule.kind == Kind::Remove && type_name(&object) == Some(&rule.field);
+        let (is_unknown, field_count) = (
+            is_resource && definition.is_none() && self.rules.is_fhir,
+            self.fields.len(),
+        );
         let is_removed = has_type && self.rules.for_path(&self.path).is_some_and(removes_type);
         // A removed object is planned too, because other texts may repeat its values.
         let part = match is_resource {
@@ -323,6 +327,9 @@ impl<'a> Planner<'a> {
                 Part::LeftOut => Part::LeftOut,
                 _ => Part::Removed,
             };
+        }
+        if is_unknown && self.fields.len() == field_count && !matches!(part, Part::LeftOut) {
+            return self.leave_out(NoticeKind::UnknownResource, "resourceType");
         }
         let mut people = match is_whole_record {
             true => self.mentioned_people.split_off(earlier_mentions),

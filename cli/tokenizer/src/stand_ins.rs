@@ -6,7 +6,7 @@ use std::sync::Arc;
 use percent_encoding::utf8_percent_encode;
 
 use crate::birthdays::may_be_eastern_midnight;
-use crate::dates::{Shift, is_swapped_date};
+use crate::dates::{Shift, find_iso_dates, is_swapped_date};
 use crate::document::{Field, MemberName, MentionedPatients, Part};
 use crate::envelopes::{
     is_cursor, is_type_of_other_range, signals_error, with_fitting_wrapper, withheld_answer, withheld_error,
@@ -533,7 +533,9 @@ impl<'a> StandInWriter<'a> {
             Scalar::Literal(_) => value.bytes().all(|byte| byte.is_ascii_digit()),
             Scalar::Text(_) => is_long_local_code(field) || field.rule.field == "system" && may_have_id_in_url(value),
         };
-        may_have_value && value.len() >= COUNTER_DIGITS_MAX && self.has_known_value(value, person)
+        // The tag of an import can be its day, which would reveal the shift.
+        is_long_local_code(field) && find_iso_dates(value).next().is_some()
+            || may_have_value && value.len() >= COUNTER_DIGITS_MAX && self.has_known_value(value, person)
     }
 
     /// Returns whether `text` has an id, a number or two words of a name of `person`.

@@ -1,5 +1,6 @@
 //! Recognizes the units of doses and results. The number before one is a quantity, and neither an id nor a name.
 
+use std::ops::Range;
 use std::sync::LazyLock;
 
 use regex::Regex;
@@ -13,6 +14,13 @@ const SHORT_UNITS: &str = "U|IE|g|pg|cc|cells|unit";
 pub(crate) fn starts_with_unit(text: &str) -> bool {
     static UNIT: LazyLock<Regex> = LazyLock::new(|| crate::compile(&format!(r"^ ?(?:{CERTAIN_UNITS})(?-u:\b)")));
     UNIT.is_match(text)
+}
+
+/// Returns whether the word at `range` is the unit in `5 ng` or `ng/mL`, although Ng is a surname too.
+pub(crate) fn is_unit(text: &str, range: &Range<usize>) -> bool {
+    let (before, word, after) = (&text[..range.start], &text[range.clone()], &text[range.end..]);
+    let has_quantity = before.strip_suffix(' ').unwrap_or(before).ends_with(char::is_numeric) || after.starts_with('/');
+    has_quantity && word.chars().all(char::is_alphabetic) && starts_with_unit(word)
 }
 
 /// Returns whether `text` is like `10mg`.

@@ -97,6 +97,32 @@ fn without_flat(street: &str) -> &str {
     &street[..start.unwrap_or(street.len())]
 }
 
+/// Finds a folded `street` such as `12 elm street` in a folded `text` that abbreviates its last word, or writes it out.
+pub(crate) fn find_street<'a>(street: &'a str, text: &'a str) -> impl Iterator<Item = Range<usize>> + 'a {
+    const ENDINGS: [[&str; 2]; 8] = [
+        ["avenue", "ave"],
+        ["boulevard", "blvd"],
+        ["court", "ct"],
+        ["drive", "dr"],
+        ["lane", "ln"],
+        ["place", "pl"],
+        ["road", "rd"],
+        ["street", "st"],
+    ];
+    let parts = street.trim_end_matches('.').rsplit_once(' ');
+    let parts =
+        parts.filter(|(start, _)| start.starts_with(char::is_numeric) && start.contains(' ') && text.contains(start));
+    parts.into_iter().flat_map(move |(start, ending)| {
+        let endings = ENDINGS.iter().filter(move |forms| forms.contains(&ending)).flatten();
+        endings.flat_map(move |ending| {
+            text.match_indices(start).filter_map(move |(position, _)| {
+                let rest = text[position + start.len()..].strip_prefix(' ')?.strip_prefix(ending)?;
+                Some(position..text.len() - rest.len())
+            })
+        })
+    })
+}
+
 fn usual_forms(class: ValueClass, value: &str) -> Vec<String> {
     /// A flat and the name of a house can precede the street.
     const ADDRESS_PARTS_MAX: usize = 3;

@@ -568,3 +568,19 @@ fn an_erasure_removes_its_persons_record_in_any_envelope_and_nobody_elses() {
         assert!(shown.contains("E11") && !shown.contains("B20"), "{input}: {shown}");
     }
 }
+
+#[test]
+fn an_id_with_national_separators_is_the_same_person() {
+    for id in ["1.234.567", "1’234’567", "12,34,567"] {
+        assert_eq!(usual_spelling(id).as_deref(), Some("1234567"), "{id}");
+    }
+    assert_eq!(usual_spelling("1.001"), None);
+}
+
+#[test]
+fn a_column_that_names_its_table_needs_the_key_of_its_patient() {
+    for heading in ["Visits::patient_id", "Visits[patient_id]", "ï»¿patient_id"] {
+        let shown = run_with("patient_id=person; code=keep", &["8"]).hide(&format!("{heading},code\n7,B20\n8,I10\n"));
+        assert!(shown.contains("I10") && !shown.contains("B20"), "{heading}: {shown}");
+    }
+}

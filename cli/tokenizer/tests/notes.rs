@@ -253,7 +253,10 @@ fn a_note_has_no_birthday_in_a_file_name_and_no_real_date_of_a_program() {
         ("scan_19800515_1.pdf, 19800515120000, 1980_05_15", "scan___1.pdf, _, _"),
         ("born 1980-05-15, seen 2026-03-01.", "born _, seen DAY."),
         ("start: 2026-03-01T14:00:00-05:00 ~", "start: DAYT19:00:00Z ~"),
-        ("2026-03-01/2026-03-01, a_2026-03-01_b.pdf", "DAY/DAY, a_DAY_b.pdf"),
+        (
+            "2026-03-01/2026-03-01, a_2026-03-01_b.pdf",
+            "DAY/DAY, a_[removed]_b.pdf",
+        ),
         (
             "lot A-2026-03-01, 2026-03-01-7, 2026-13-01",
             "lot A-[removed], [removed]-7, 2026-13-01",

@@ -236,3 +236,59 @@ fn a_member_keeps_its_name_if_a_condition_has_the_same_words() {
         assert_eq!(shown["blood_pressure"]["code"], "150", "{shown}");
     }
 }
+
+#[test]
+fn a_note_keeps_a_unit_and_loses_an_abbreviated_street_and_the_date_in_a_file_name() {
+    for (note, expected) in [
+        ("Mr Ng has <0.04 ng/mL", "Mr _ has <0.04 ng/mL"),
+        (
+            "Lives at 12 Elm St. with 12 elm stumps",
+            "Lives at _. with 12 elm stumps",
+        ),
+        (
+            "scan_2026-03-01.pdf, lot 2026-03-01A",
+            "scan_[removed].pdf, lot [removed]A",
+        ),
+    ] {
+        let record = json!({"id": 7, "name": "Tim Ng", "address": "12 Elm Street", "note": note});
+        let shown = new_run("id=person; name=name; address=alias; note=text", false).json(&record);
+        assert_eq!(blank(shown["note"].as_str().unwrap()), expected);
+    }
+}
+
+#[test]
+fn fhir_loses_a_devices_own_name_a_dated_tag_and_the_name_of_a_patient_without_an_id() {
+    let name = json!([{"family": "Kimura", "given": ["Annika"]}]);
+    let device_names =
+        json!([{"name": "Annika’s watch", "type": "user-friendly-name"}, {"name": "Series 9", "type": "model-name"}]);
+    let tag = json!({"tag": [{"system": "https://clinic.example/loads", "code": "2026-03-14"}]});
+    let search = "Patient?identifier=123456";
+    let bundle = json!({"resourceType": "Bundle", "type": "transaction", "entry": [
+        {"resource": {"resourceType": "Patient", "identifier": [{"value": "123456"}], "name": name, "meta": tag}, "request": {"method": "PUT", "url": search}},
+        {"resource": {"resourceType": "Condition", "code": {"text": "Annika Kimura has asthma"}, "subject": {"reference": search}}},
+        {"resource": {"resourceType": "Device", "deviceName": device_names}},
+    ]});
+    let mut run = Run::with_keys(Rules::parse(FHIR_RULES).unwrap(), false, KeyVersion::Two);
+    let shown = run.hide(&bundle.to_string());
+    assert!(shown.contains("has asthma") && shown.contains("Series 9"), "{shown}");
+    assert!(!shown.contains("Annika") && !shown.contains("2026-03-14"), "{shown}");
+    assert_eq!(
+        run.hide(r#"{"resourceType":"SubscriptionStatus","type":"heartbeat"}"#),
+        ""
+    );
+}
+
+#[test]
+fn the_display_of_a_mother_is_not_stored_under_the_key_of_her_child() {
+    let mut run = Run::with_keys(Rules::parse(FHIR_RULES).unwrap(), true, KeyVersion::Two);
+    run.release("32");
+    let child =
+        run.json(&json!({"resourceType": "Patient", "id": "32", "name": [{"family": "Lee", "given": ["Tim"]}]}));
+    let shown = run.json(&json!({
+        "resourceType": "Observation", "subject": {"reference": "Patient/32"}, "note": [{"text": "Annika Kimura came"}],
+        "performer": [{"reference": "Patient/31", "display": "Annika Kimura"}],
+    }));
+    let note = shown["note"][0]["text"].as_str().unwrap();
+    assert_eq!(blank(note), "_ came");
+    assert!(!note.contains(child["id"].as_str().unwrap()), "{note}");
+}

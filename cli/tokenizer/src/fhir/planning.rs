@@ -8,6 +8,7 @@ use super::references::is_type_of_things;
 use super::{Definition, Element, Reference, released_rules};
 use crate::dates::{Shift, is_date};
 use crate::document::Part;
+use crate::doubtful_members::UndecidedMember;
 use crate::field_names::precedes_person;
 use crate::json::{Scalar, Value};
 use crate::keys::{KeyVersion, PersonToken};
@@ -17,7 +18,6 @@ use crate::place::Place;
 use crate::planner::Planner;
 use crate::rules::{Kind, Rule, normalize};
 use crate::text::{fold, words};
-use crate::value_classes::ValueClass;
 
 /// The data types whose members qualify each other, as `frequencyMax` does `frequency`.
 const INDIVISIBLE_TYPES: [&str; 2] = ["Dosage", "Timing"];
@@ -266,8 +266,8 @@ impl<'a> Planner<'a> {
         let is_other = |subject: &usize| self.people.get(*subject).is_some_and(|(_, own_id)| own_id != id);
         let subject = subject.filter(|subject| self.keys.version() == KeyVersion::Two && is_other(subject))?;
         // The subject's notes may have that name too.
-        self.removed_values
-            .push((subject, ValueClass::Alias, display.canonical().to_owned()));
+        self.undecided_members
+            .push(UndecidedMember::with_name(subject, display.canonical()));
         self.people.push((self.keys.person_token(id), id.to_owned()));
         Some(self.people.len() - 1)
     }
@@ -333,7 +333,8 @@ impl<'a> Planner<'a> {
         if let Some(Value::Array(entries)) = resource.member("entry") {
             let stores_people = self.keys.stores_people();
             let url_and_id = |entry: &Value| {
-                let id = patient_id(entry.member("resource")?).or(new_patient_in(entry).filter(|_| !stores_people))?;
+                let urn = new_patient_in(entry).filter(|id| !stores_people && id.starts_with("urn:"));
+                let id = patient_id(entry.member("resource")?).or(urn)?;
                 Some((text_of(entry, "fullUrl")?.to_owned(), id.to_owned()))
             };
             self.bundled_patients.extend(entries.iter().filter_map(url_and_id));
@@ -505,8 +506,15 @@ impl<'a> Planner<'a> {
 }
 
 impl FhirPlace {
-    /// Returns the member of `object` that another one repeats: the text of a concept that is also the name of its code.
+    /// Returns the member of `object` that another one shows to be no free text: the text of a concept that is also the name
+    /// of its code, or the name that a device has got from its maker.
     pub(crate) fn confirmed_member(object: &Value) -> Option<&'static str> {
+        if matches!(
+            text_of(object, "type"),
+            Some("manufacturer-name" | "model-name" | "udi-label-name")
+        ) {
+            return Some("name");
+        }
         let (text, Value::Array(codings)) = (text_of(object, "text")?, object.member("coding")?) else {
             return None;
         };
@@ -709,11 +717,19 @@ fn patient_id(resource: &Value) -> Option<&str> {
     id.filter(|_| text_of(resource, "resourceType") == Some("Patient"))
 }
 
-/// Returns the URL of an entry whose resource is a patient without an id.
+/// Returns the URN of an entry whose resource is a patient without an id, or else the search that selects them.
 pub(crate) fn new_patient_in(entry: &Value) -> Option<&str> {
     let resource = entry.member("resource")?;
     let is_new = text_of(resource, "resourceType") == Some("Patient") && resource.member("id").is_none();
-    text_of(entry, "fullUrl").filter(|url| is_new && url.starts_with("urn:") && url.len() <= ID_BYTES_MAX)
+    let search = || {
+        let request = entry.member("request")?;
+        ["url", "ifNoneExist"]
+            .into_iter()
+            .filter_map(|name| text_of(request, name))
+            .find(|text| text.contains("identifier="))
+    };
+    let urn = text_of(entry, "fullUrl").filter(|url| url.starts_with("urn:"));
+    urn.or_else(search).filter(|id| is_new && id.len() <= ID_BYTES_MAX)
 }
 
 /// Returns whether `value` is a date in `format` with all four digits of its year, unlike the doses `1/2/10`.
