@@ -409,6 +409,11 @@ async fn a_write_replaces_nothing_that_was_shown_in_part_unless_the_rules_permit
             json!({"part": [{"name": "type", "valueCode": "replace"}, {"name": "path", "valueString": "Patient.drugs.where(code='A.1')"}]}),
             true,
         ),
+        (
+            "POST $clinic/batch",
+            json!([{"method": "PUT", "href": "/patients/7", "body": {}}]),
+            true,
+        ),
         ("POST $clinic/webhooks", json!({"method": "PUT", "target": "y"}), false),
         (
             "POST $clinic/updateOne",

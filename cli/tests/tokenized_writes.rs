@@ -743,6 +743,10 @@ async fn a_number_is_written_only_if_it_turns_back_or_its_field_is_listed() {
 
     agent.expect(&patch("phone", phone), ["200", "phone"]);
     assert!(api.take_requests().contains("1-617-555-0142"));
+    agent.expect(
+        r#"--json '{"method":"patients.search","params":{"phone":"6175550177"}}' $clinic/rpc"#,
+        ["200", "phone"],
+    );
     agent.expect(&patch("fax", "(617) 555-0177"), ["200", "phone"]);
     agent.expect(
         r#"--json '{"phone":"6175550177"}' $clinic/patients/search"#,

@@ -282,8 +282,8 @@ impl Origin {
         // An API can have operators that are not known, as in `isdistinct.7`, and take 0 for everybody.
         let may_be_condition = id == "0"
             || id.contains(['(', '{'])
-            || (id.contains(['.', ':']) || is_comparison_or_range(id))
-                && self.api_path.split('/').all(|segment| unescape(segment) != id);
+            || is_comparison_or_range(id)
+            || id.contains(['.', ':']) && self.api_path.split('/').all(|segment| unescape(segment) != id);
         let is_word = (is_address || may_be_condition || !id.contains(char::is_numeric))
             && !self.restored.iter().any(was_shown_as_id)
             && tokenizer.person_with(id).is_none();

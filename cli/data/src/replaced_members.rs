@@ -85,20 +85,20 @@ pub(crate) fn path_of(request: &Value) -> Option<&str> {
     address?.split('?').next()
 }
 
-/// Returns whether the `arguments` of a general tool are a request whose method may write.
-pub fn has_writing_method(arguments: &str) -> bool {
-    let is_write =
-        |request: Value| has_method(&request, &["DELETE", "PATCH", "POST", "PUT"]) && path_of(&request).is_some();
-    Value::parse(arguments).is_ok_and(is_write)
-}
-
-/// Returns whether `object` replaces records without saying where: as the defaults of a batch, or as a JSON Patch for its
-/// whole document.
+/// Returns whether `object` replaces records without a known path: as a PUT, as the defaults of a batch, or as a JSON Patch
+/// for its whole document.
 pub(crate) fn replaces_without_address(object: &Value) -> bool {
     let text = |name: &str| object.member(name)?.as_text();
+    // The settings of a webhook have a method too.
+    let has_content = || {
+        ["body", "data", "json", "payload", "requests", "resource"]
+            .iter()
+            .any(|name| object.member(name).is_some())
+    };
     object
         .member("defaults")
         .is_some_and(|defaults| has_method(defaults, &["PUT"]))
+        || has_method(object, &["PUT"]) && path_of(object).is_none() && has_content()
         || text("path") == Some("") && matches!(text("op"), Some("add" | "replace"))
 }
 
@@ -269,13 +269,6 @@ fn shortened_list_in<'p>(path: &'p str, tokenizer: &Tokenizer) -> Option<&'p str
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_general_tool_writes_if_its_method_says_so() {
-        assert!(has_writing_method(r#"{"method":"patch","path":"/patients?id=eq.7"}"#));
-        assert!(!has_writing_method(r#"{"method":"GET","path":"/patients"}"#));
-        assert!(!has_writing_method(r#"{"method":"post"}"#));
-    }
 
     #[test]
     fn only_some_posts_and_tools_create_a_record() {

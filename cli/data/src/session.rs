@@ -18,9 +18,10 @@ use symbolon_tokenizer::{
 };
 use symbolon_wire::Code;
 
+use crate::general_tools::note_general_request;
 use crate::people::{DECISION_LIFETIME, People};
 use crate::related_ids::Ids;
-use crate::replaced_members::{has_method, is_replaceable, is_unlisted_replacement, may_update, path_of};
+use crate::replaced_members::{is_replaceable, is_unlisted_replacement, may_update};
 use crate::rule_set::StoredKeys;
 use crate::{Finder, Origin, RuleSet, SharedStandIns, named_people};
 
@@ -208,17 +209,13 @@ impl Session {
         json: &str,
     ) -> Result<String, symbolon_tokenizer::Error> {
         origin.unsafe_fields.may_update = may_update(tool);
-        let request = Value::parse(json)?;
-        if let Some(path) = path_of(&request).filter(|_| has_method(&request, &["POST"])) {
-            origin.written_path = path.to_owned();
-            origin.unsafe_fields.may_update = may_update(path);
-        }
-        drop(request);
+        let body = note_general_request(origin, &Value::parse(json)?);
         origin.unsafe_fields.is_replaceable = self.with_rules(|rules| is_replaceable(tool, rules));
         origin.unsafe_fields.has_unlisted_replacement =
             self.with_rules(|rules| is_unlisted_replacement(tool, false, rules));
         let restored = self.restore(origin, |issued| issued.restore_arguments(json))?;
         self.check_fields(origin, json)?;
+        body.map_or(Ok(()), |body| self.check_fields(origin, &body))?;
         let arguments = Value::parse(&restored)?;
         self.with_rules(|rules| origin.note_statements(&arguments, rules));
         let subject = named_people::subject_of_call(tool, &arguments);

@@ -146,7 +146,8 @@ impl ToolDataFilter {
             let numbers = self.session.check_no_numbers(&self.issued, arguments);
             return numbers.map(|()| line.to_vec()).map_err(|error| error.message.clone());
         }
-        let has_write = has_write(arguments) || has_writing_method(arguments) && !has_only_query(arguments);
+        let has_write = has_write(arguments)
+            || declares_writes != Some(false) && has_writing_method(arguments) && !has_only_query(arguments);
         let mut origin = Origin::new(
             &self.issued,
             has_write || declares_writes != Some(false) && !has_only_query(arguments),

@@ -147,9 +147,10 @@ impl Planner<'_> {
         let (id, _) = fields
             .own_ids
             .first()
-            .filter(|_| place.has_certain_person && !place.is_fhir)?;
+            .filter(|_| place.person.is_some() && !place.is_fhir)?;
         let has_form_of_person = || {
-            may_be_other_person(place.name)
+            place.has_certain_person
+                && may_be_other_person(place.name)
                 && !is_group(place.name)
                 && self.rules.record_forms.fit_only_person(&field_names(members).collect())
         };

@@ -54,9 +54,12 @@ impl IncompleteMembers {
 
     /// Does the same for the list in the response to a `path` such as `/patients/7/allergies`, which names it.
     pub(crate) fn remember_list_at(&mut self, path: &str, part: &Part, value: Option<&Value>) {
+        // `v1` and `R4` are versions.
+        let is_id = |segment: &str| {
+            segment.contains(char::is_numeric) && !(segment.len() == 2 && segment.starts_with(['v', 'V', 'r', 'R']))
+        };
         let parts = path.trim_end_matches('/').trim_end_matches(".json").rsplit_once('/');
-        let Some((_, name)) = parts.filter(|(record, name)| record.contains(char::is_numeric) && is_identifier(name))
-        else {
+        let Some((_, name)) = parts.filter(|(record, name)| record.split('/').any(is_id) && is_identifier(name)) else {
             return;
         };
         match part {

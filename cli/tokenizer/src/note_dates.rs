@@ -24,8 +24,8 @@ const CONNECTIVE: &str = " ?(?:[-–—/&]|to|and|or|through|thru|until|till|bis
 const WORDS_BEFORE_DAY: &str = "after and appointment before between born by date due from of on or seen since the through till to until \
                                 visit mon tue wed thu fri sat sun";
 
-/// The words that follow a quantity, apart from units.
-const COUNTED_WORDS: [&str; 7] = ["calories", "cals", "cells", "copies", "platelets", "steps", "times"];
+/// The common words that end like a plural, but follow no quantity.
+const WORDS_WITH_S: [&str; 8] = ["as", "has", "his", "is", "shows", "states", "this", "was"];
 
 /// A date in a note.
 pub(crate) struct NoteDate {
@@ -73,7 +73,7 @@ impl NamedDate {
         let is_year = YEARS.contains(&self.day.year())
             && !starts_with_unit(after)
             && !["g", "hours", "hrs"].contains(&next_word)
-            && !(date.ends_with("2000") && COUNTED_WORDS.contains(&next_word));
+            && !(date.ends_with("2000") && next_word.ends_with('s') && !WORDS_WITH_S.contains(&next_word));
         let without_year = date.trim_end_matches(|sign: char| sign.is_ascii_digit());
         let length = match !is_year && without_year.ends_with(char::is_whitespace) {
             true => without_year.trim_end().trim_end_matches(',').len(),
@@ -96,8 +96,8 @@ pub(crate) fn find_note_dates(text: &str, rules: &Rules, count_max: usize) -> Ve
     let named = dates_with_month_names(text).filter(|date| date.is_english);
     let named = named
         .filter(|date| !is_part_of_number(text, date.range.clone()))
-        .map(|date| (is_ordinary_word(&text[date.month.clone()]), date.in_note(text)))
-        .filter_map(|(is_word, date)| (!is_word || date.day.is_some()).then_some(date));
+        .filter(|date| !is_change_of_dose(text, date))
+        .map(|date| date.in_note(text));
     let in_digits = dates_in_digits(text, rules).filter(|date| {
         // This is a series of doses.
         let is_round = ["00", "50"].iter().any(|end| text[date.range.clone()].ends_with(end));
@@ -169,9 +169,10 @@ pub(crate) fn dates_with_month_names(text: &str) -> impl Iterator<Item = NamedDa
         .flat_map(move |order| order.captures_iter(text).filter_map(read))
 }
 
-/// Returns whether `month` may be the verb, or short for "decreased".
-fn is_ordinary_word(month: &str) -> bool {
-    month == "may" || month == "dec"
+/// Returns whether `date` is like "dec 5 2000 units", where the month is short for "decreased".
+fn is_change_of_dose(text: &str, date: &NamedDate) -> bool {
+    let written = &text[date.range.clone()];
+    written.starts_with("dec ") && written.ends_with("00") && starts_with_unit(&text[date.range.end..])
 }
 
 /// Returns the periods such as `March 14-18, 2026`.

@@ -149,8 +149,7 @@ pub(crate) fn is_placeholder(value: &str, is_name: bool) -> bool {
         || !is_name && is_description(value)
 }
 
-/// Returns whether a field for a contact's name has a `value` like "Unable To Obtain" or "Lives Alone". Most of its words
-/// must be ordinary ones, so that "Wife Ann" is still a name.
+/// Returns whether a field for a contact's name has a `value` like "Unable To Obtain", "Lives Alone" or "No Family".
 pub(crate) fn is_remark(value: &str) -> bool {
     const WORDS: &str = "adult alone as asked at away brother chart declined divorced friend in law lives married neighbor \
                          neighbour never obtain obtained passed pay per same see separated single son the this time unable widowed with";
@@ -161,8 +160,10 @@ pub(crate) fn is_remark(value: &str) -> bool {
             .any(|list| list.contains(word))
             || WORDS.split(' ').any(|other| other == *word)
     };
-    let (ordinary, others): (Vec<&str>, Vec<&str>) = words(&value).partition(is_ordinary);
-    ordinary.len() > others.len() && ordinary.len() > 1
+    let is_denial = ["never ", "no ", "none ", "not "]
+        .iter()
+        .any(|start| value.starts_with(start));
+    words(&value).nth(1).is_some() && words(&value).all(|word| is_ordinary(&word)) || is_denial
 }
 
 /// Returns whether a folded `value` is like "baby girl" or "nursing home".

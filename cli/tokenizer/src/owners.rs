@@ -16,7 +16,7 @@ use crate::field_names::{
 use crate::free_text::REMOVED;
 use crate::groups::is_group;
 use crate::implied_owners::{Evidence, ImpliedOwner};
-use crate::json::{Value, is_identifier};
+use crate::json::{Value, is_identifier, is_number};
 use crate::keys::KeyVersion;
 use crate::name_owners::{has_other_owner, is_role_at_work};
 use crate::notices::NoticeKind;
@@ -545,8 +545,7 @@ impl<'a> Planner<'a> {
         let is_other_type = type_name(&value).is_some_and(|name| self.rules.describe_only_other_types(name));
         let is_included_other = self.is_included_other(stated_type(&value), place);
         let start = (self.fields.len(), self.appearances.len());
-        let is_measurement =
-            |error: &Value| matches!(error, Value::Scalar(number) if number.as_str().parse::<f64>().is_ok());
+        let is_measurement = |error: &Value| matches!(error, Value::Scalar(number) if number.as_str().contains('.') && is_number(number.as_str()));
         let is_failure = self.is_response
             && self.keys.version() == KeyVersion::Two
             && value

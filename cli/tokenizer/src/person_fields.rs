@@ -419,7 +419,7 @@ fn with_word_for_person_first(name: &str) -> Cow<'_, str> {
     let name = name
         .rsplit([':', '[', '¿'])
         .next()
-        .filter(|column| column.len() > "id]".len())
+        .filter(|column| column.len() < name.len() && precedes_person(column))
         .unwrap_or(name);
     let name = without_key_word(
         name.rsplit_once('.')

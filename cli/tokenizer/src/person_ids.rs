@@ -235,7 +235,11 @@ pub(crate) fn has_name_and_id(text: &str) -> bool {
         ];
         crate::compile(&format!("^(?:{})$", forms.join("|")))
     });
-    text.contains(' ') && LABEL.is_match(text)
+    const LABELS: [&str; 9] = [
+        "arm", "case", "center", "centre", "mrn", "nhs", "site", "study", "subject",
+    ];
+    let is_name = |(word, _): (&str, &str)| LABELS.iter().all(|label| !label.eq_ignore_ascii_case(word));
+    text.split_once(' ').is_some_and(is_name) && LABEL.is_match(text)
 }
 
 fn is_single_link(text: &str) -> bool {

@@ -1,5 +1,9 @@
 //! Recognizes the personal values in fields that are removed, because free text may repeat them.
 
+use std::sync::LazyLock;
+
+use regex::Regex;
+
 use crate::dates::{Shift, is_date};
 use crate::envelopes::{has_things, is_named_thing, is_type_wrapper};
 use crate::field_names::{
@@ -67,8 +71,11 @@ impl Planner<'_> {
                 });
                 let class = class
                     .or_else(|| looks_like_identifier(name, scalar.canonical()).then(|| ValueClass::of_guess(name)));
-                self.removed_values
-                    .extend(class.map(|class| (position, class, scalar.canonical().to_owned())));
+                let value = match class {
+                    Some(ValueClass::Display) => without_relationship(scalar.canonical()),
+                    _ => scalar.canonical().to_owned(),
+                };
+                self.removed_values.extend(class.map(|class| (position, class, value)));
             }
             Value::Array(items) => items
                 .iter()
@@ -87,6 +94,13 @@ impl Planner<'_> {
             Value::Null | Value::Unreadable => {}
         }
     }
+}
+
+/// Returns a contact's `name` without the "in law" in "Ann Lee (daughter in law)". Notes have those words anywhere.
+fn without_relationship(name: &str) -> String {
+    static IN_LAW: LazyLock<Regex> =
+        LazyLock::new(|| crate::compile(r"(?i-u)\b(?:brother|daughter|father|mother|sister|son)[ -]in[ -]law\b"));
+    IN_LAW.replace_all(name, "").into_owned()
 }
 
 /// Returns whether the `value` of a removed field is what its `name` suggests, and no answer, result or substance.

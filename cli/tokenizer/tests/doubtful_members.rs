@@ -208,6 +208,9 @@ fn another_patient_without_a_name_is_no_part_of_the_record_around_them() {
     assert!(!show(true, "donor", json!({"id": 3, "notes": "Mr Stone is stable"})).contains("stable"));
     let shown = show(true, "duplicate_check", json!({"id": 3, "status": "done"}));
     assert!(shown.contains("I10") && !shown.contains("done"), "{shown}");
+    let record = json!({"id": 7, "name": "Ann Lee", "donor": {"id": 3, "name": "Eve Stone", "code": "B20"}});
+    let shown = run_with("id=person; name=name; code=keep", KeyVersion::Two).json(&record);
+    assert!(shown["id"].is_string() && shown["donor"].is_null(), "{shown}");
     assert!(show(true, "last_visit", other).contains("B20"));
     assert!(show(true, "pump", json!({"id": 3, "status": "running"})).contains("running"));
 }
@@ -221,6 +224,7 @@ fn a_record_whose_id_has_a_name_beside_it_is_left_out() {
         ("Eve B Stone #3", false),
         ("Stone (3)", false),
         ("Site 3", true),
+        ("Site A - 101", true),
     ] {
         let mut run = run_with("patient_id=person; code=keep", KeyVersion::Two);
         run.release(id);

@@ -579,7 +579,12 @@ fn an_id_with_national_separators_is_the_same_person() {
 
 #[test]
 fn a_column_that_names_its_table_needs_the_key_of_its_patient() {
-    for heading in ["Visits::patient_id", "Visits[patient_id]", "ï»¿patient_id"] {
+    for heading in [
+        "Visits::patient_id",
+        "Visits[patient_id]",
+        "patient_id[value]",
+        "ï»¿patient_id",
+    ] {
         let shown = run_with("patient_id=person; code=keep", &["8"]).hide(&format!("{heading},code\n7,B20\n8,I10\n"));
         assert!(shown.contains("I10") && !shown.contains("B20"), "{heading}: {shown}");
     }

@@ -72,6 +72,11 @@ fn a_date_in_a_note_moves_in_any_usual_format_or_is_removed() {
         ),
         ("", "4.3.2026 ng tube", "DAY ng tube"),
         ("", "heparin dec 5 2000 units", "heparin dec 5 2000 units"),
+        (
+            "",
+            "born dec 5 1955; May 2 2000 mls",
+            "born [removed] 1955; [removed] 2000 mls",
+        ),
         ("", "May 1-2 2000 mg", "[removed] 2000 mg"),
         (
             "",

@@ -210,11 +210,12 @@ fn a_death_that_does_not_apply_is_not_masked() {
 
 #[test]
 fn a_remark_in_place_of_a_contact_leaves_its_words_in_notes() {
-    let note = "Unable to walk. Self harm. Husband passed away. Lives alone";
+    let note = "Unable to walk. Self harm. Husband passed away. Lives alone. No family history";
     for (field, remark) in [
         ("next_of_kin", "Unable To Obtain"),
         ("guarantor_name", "Self Pay"),
         ("spouse", "Passed Away"),
+        ("next_of_kin", "No Family"),
         ("emergency_contact", "Lives Alone"),
     ] {
         let record = json!({"id": 7, "name": "Ann Lee", field: remark, "note": note});
@@ -223,6 +224,14 @@ fn a_remark_in_place_of_a_contact_leaves_its_words_in_notes() {
             note
         );
     }
+}
+
+#[test]
+fn a_contact_with_a_relationship_is_still_a_name() {
+    let record =
+        json!({"id": 7, "name": "Ann Lee", "guarantor_name": "Pedro Alvarez (son in law)", "note": "Pedro came in"});
+    let shown = new_run("id=person; name=name; note=text", false).json(&record);
+    assert_eq!(blank(shown["note"].as_str().unwrap()), "_ came in");
 }
 
 #[test]
@@ -241,6 +250,7 @@ fn a_member_keeps_its_name_if_a_condition_has_the_same_words() {
 fn a_note_keeps_a_unit_and_loses_an_abbreviated_street_and_the_date_in_a_file_name() {
     for (note, expected) in [
         ("Mr Ng has <0.04 ng/mL", "Mr _ has <0.04 ng/mL"),
+        ("in /home/ng/scans", "in /home/_/scans"),
         (
             "Lives at 12 Elm St. with 12 elm stumps",
             "Lives at _. with 12 elm stumps",

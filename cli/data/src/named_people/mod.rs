@@ -193,9 +193,18 @@ fn has_widening_operator(path: &str) -> bool {
         "starting",
     ];
     let words = field_words(path.trim_end_matches('/').rsplit('/').next().unwrap_or_default());
+    let has_operator = |clause: &[String]| {
+        clause
+            .iter()
+            .any(|word| is_widening(word) || OTHER_WORDS.contains(&&**word))
+    };
+    // In `findByPatientIdAndStatusNot`, the operator belongs to another field.
+    let is_about_person = |clause: &[String]| {
+        clause.len() == words.len() || clause.iter().any(|word| word == "or" || precedes_person(word))
+    };
     words
-        .iter()
-        .any(|word| is_widening(word) || OTHER_WORDS.contains(&&**word))
+        .split(|word| word == "and")
+        .any(|clause| has_operator(clause) && is_about_person(clause))
 }
 
 /// Returns whether the parameter `name` of a request for `path` is written in Kibana's query language.

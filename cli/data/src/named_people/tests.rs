@@ -325,6 +325,7 @@ fn an_operator_in_a_path_or_beside_a_filter_can_select_other_people() {
         ("/visits/search/findByPatientId", "patientId=7", "7"),
         ("/visits/search/findByPatientIdNot", "patientId=7", "7 "),
         ("/visits/search/findByPatientIdGreaterThan", "patientId=7", "7 "),
+        ("/visits/search/findByPatientIdAndStatusNot", "patientId=7", "7"),
         ("/visits", "patient_id=7&satisfy=any", "7 "),
         ("/visits", "patient_id=7&or__status=open", "7 "),
         ("/visits", "patient_id=7&or_number=3", "7"),

@@ -171,8 +171,16 @@ impl<'a> FieldChecker<'a> {
             _ => field_in_path(path),
         };
         self.is_search = is_search(path);
-        self.may_be_search =
-            only_finds_records(path) && !self.found.is_certain_write && !has_write_statement(&document);
+        // JSON-RPC names its procedure in the body.
+        let procedure = document
+            .member("params")
+            .and(document.member("method"))
+            .and_then(Value::as_text);
+        let is_searching_call = procedure.is_some_and(|name| only_finds_records(&name.replace('.', "/")))
+            && matches!(&document, Value::Object(members) if members.iter().all(|(name, _)| ["id", "jsonrpc", "method", "params"].contains(&&**name)));
+        self.may_be_search = (only_finds_records(path) || is_searching_call)
+            && !self.found.is_certain_write
+            && !has_write_statement(&document);
         // The parameters of an operation such as `$everything` are no resource.
         self.is_in_read = self.tokenizer.rules().writes_fhir()
             && is_reading_operation(field_in_path(path))

@@ -726,7 +726,7 @@ pub(crate) fn new_patient_in(entry: &Value) -> Option<&str> {
         ["url", "ifNoneExist"]
             .into_iter()
             .filter_map(|name| text_of(request, name))
-            .find(|text| text.contains("identifier="))
+            .find_map(|text| text.get(text.find("identifier=")?..))
     };
     let urn = text_of(entry, "fullUrl").filter(|url| url.starts_with("urn:"));
     urn.or_else(search).filter(|id| is_new && id.len() <= ID_BYTES_MAX)
