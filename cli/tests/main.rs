@@ -65,6 +65,7 @@ mod tokenized_files;
 mod tokenized_relations;
 mod tokenized_sources;
 mod tokenized_tools;
+mod tokenized_write_forms;
 mod tokenized_writes;
 mod tokens;
 mod two_way_imports;

@@ -304,10 +304,17 @@ async fn a_write_replaces_nothing_that_was_shown_in_part_unless_the_rules_permit
         ("PATCH $clinic/patients/7", json!({"drugs": []}), true),
         ("PATCH $clinic/patients/7", json!({"drugs": null}), true),
         ("PATCH $clinic/patients/7", json!({"home": null}), true),
+        ("PATCH $clinic/patients/7", json!({"tags": []}), false),
+        ("PATCH $clinic/patients/7", json!({"home": {"code": "C"}}), true),
         (
-            "PATCH $clinic/patients/7",
-            json!({"tags": [], "home": {"code": "C"}}),
+            "PATCH -H content-type:application/merge-patch+json $clinic/patients/7",
+            json!({"home": {"code": "C"}}),
             false,
+        ),
+        (
+            "POST $clinic/rpc",
+            json!({"method": "patient.update", "params": {"drugs": []}}),
+            true,
         ),
         (
             "PATCH $clinic/patients/7",

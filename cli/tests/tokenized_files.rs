@@ -68,6 +68,7 @@ async fn no_proposal_or_stand_in_makes_an_erasure_reach_the_wrong_person() {
          symbolon data erase dense $(symbolon data hide dense dense.csv | tail -1 | cut -d, -f1) --yes",
         "could mean two people",
     );
+    world.expect_output(0, "symbolon data seen dense 54321", "the form of a stand-in");
     world.expect_output(
         0,
         "symbolon data rekey dense; symbolon data erase dense 10000 --yes",
@@ -494,6 +495,7 @@ async fn a_column_of_names_is_not_taken_for_ids_and_a_transposed_table_is_refuse
             "patient_id,first_name,last_name,dob\n7,Ann,Lee,1980-05-15\n",
         ),
         ("visits.csv", "patient,diagnosis\nAnn Lee,B20\n"),
+        ("relay.csv", "id,last_name,dob\nUGF0aWVudE5vZGU6Nw==,Lee,1980-05-15\n"),
         (
             "turned.csv",
             "patient_id,7,8\nfirst_name,Ann,Eve\nlast_name,Lee,Ray\ndob,1980-05-15,1961-03-04\n",
@@ -504,6 +506,7 @@ async fn a_column_of_names_is_not_taken_for_ids_and_a_transposed_table_is_refuse
     world.expect_exit(
         0,
         "(symbolon data add both people.csv visits.csv --yes 2>&1 || true) | grep patient=name &&
+        (symbolon data add both relay.csv people.csv --yes 2>&1 || true) | grep 'the same ids' &&
         symbolon data add names visits.csv --yes && symbolon data add ids people.csv --yes &&
         (symbolon data add ids visits.csv --replace --yes 2>&1 || true) | grep patient=name &&
         (symbolon data hide ids turned.csv 2>&1 || true) | grep 'a field on each line'",
@@ -520,6 +523,10 @@ async fn the_patients_of_a_bulk_export_are_read_first() {
     world.expect_exit(
         0,
         "symbolon data add fhir --like fhir --yes && symbolon data hide fhir Condition.ndjson Patient.ndjson > copy",
+    );
+    world.expect_exit(
+        0,
+        "(symbolon data hide fhir Patient.ndjson again 2>&1 > again || true) | grep 'both an input and the output'",
     );
     let copy = fs::read_to_string(world.path("copy")).unwrap();
     assert!(

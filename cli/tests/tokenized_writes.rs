@@ -138,6 +138,10 @@ async fn a_fhir_patch_does_not_put_a_name_into_a_code() {
         JSON_HEAD,
         br#"{"resourceType":"Condition","id":"c1","subject":{"reference":"Patient/p1"}}"#,
     );
+    let token = after(&agent.curl("$clinic/Condition/c1"), r#""id":""#).to_owned();
+    let mutation = json!({"query": format!(r#"mutation {{ ConditionUpdate(id: "{token}", res: {{code: {{text: "a"}}}}) {{ id }} }}"#)});
+    fs::write(world.path("body.json"), mutation.to_string()).unwrap();
+    agent.expect("--json @body.json $clinic/graphql", ["403", "as a variable"]);
     let condition = agent.curl("$clinic/Condition");
     let id = after(&condition, r#""id":""#);
     api.respond(
@@ -710,60 +714,4 @@ async fn a_rule_with_a_parent_holds_for_writes_and_a_patch_copies_only_kept_valu
     api.respond("301 Moved\r\nlocation: /visits/", b"");
     assert!(!agent.curl("-L --max-redirs 1 $clinic/visits").contains("407 "));
     assert!(api.take_requests().contains("GET /visits/ "));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_number_is_written_only_if_it_turns_back_or_its_field_is_listed() {
-    let world =
-        World::with_rule_set("--key prod/clinic --rule phone=number --rule fax=number --rule contact.digits=number")
-            .await;
-    world.expect_exit(
-        0,
-        r#"(echo 'new_numbers = ["fax"]'; symbolon get data/research/rules --reveal) | symbolon put data/research/rules -"#,
-    );
-    let (api, agent) = start_writer(&world);
-    api.respond(JSON_HEAD, br#"{"id":"7","name":"Smith","phone":"1-617-555-0142"}"#);
-    let record = agent.curl("$clinic/patients/7");
-    let phone = after(&record, r#""phone":""#);
-    api.take_requests();
-    let patch = |field: &str, number: &str| format!(r#"-X PATCH --json '{{"{field}":"{number}"}}' $clinic/patients/7"#);
-    for write in [
-        patch("phone", "(617) 555-0177"),
-        patch("phone", &format!("{phone}, (617) 555-0177")),
-        r#"--json '{"params":{"phone":{"value":"6175550177"}}}' $clinic/rpc"#.to_owned(),
-        r#"--json '{"contact":{"digits":"6175550177"}}' $clinic/patients"#.to_owned(),
-        "-d phone=6175550177 $clinic/patients".to_owned(),
-        r#"--json '{"sql":"UPDATE patients SET phone = 6175550177"}' $clinic/query"#.to_owned(),
-        r#"--json '{"sql":"UPDATE patients SET phone = ?","params":["6175550177"]}' $clinic/query"#.to_owned(),
-    ] {
-        agent.expect(&write, ["403", "new_numbers"]);
-    }
-    agent.expect(&patch("fax", &phone[2..]), ["400", "symbolon"]);
-    assert_eq!(api.take_requests(), "");
-
-    agent.expect(&patch("phone", phone), ["200", "phone"]);
-    assert!(api.take_requests().contains("1-617-555-0142"));
-    agent.expect(
-        r#"--json '{"method":"patients.search","params":{"phone":"6175550177"}}' $clinic/rpc"#,
-        ["200", "phone"],
-    );
-    agent.expect(&patch("fax", "(617) 555-0177"), ["200", "phone"]);
-    agent.expect(
-        r#"--json '{"phone":"6175550177"}' $clinic/patients/search"#,
-        ["200", "phone"],
-    );
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_write_through_a_link_is_checked_by_the_path_behind_it() {
-    let world = World::with_rule_set("--key prod/clinic --rule tags=keep --rule href=link").await;
-    let (api, agent) = start_writer(&world);
-    api.respond(JSON_HEAD, br#"{"id":"7","name":"Smith","href":"/people/7/tags"}"#);
-    let record = agent.curl("$clinic/patients");
-    let [name, link] = ["name", "href"].map(|field| after(&record, &format!(r#""{field}":""#)));
-    agent.expect(
-        &format!(r#"--json '["{name}"]' $clinic{link}"#),
-        ["403", "show unchanged"],
-    );
-    agent.expect(&format!(r#"--json '["new"]' $clinic{link}"#), ["200", "name"]);
 }

@@ -132,6 +132,7 @@ impl ApiFilter {
         origin.path = head.uri.path().to_owned();
         // Unlike POST, these methods never search.
         origin.unsafe_fields.notes.are_stored = matches!(head.method, Method::PUT | Method::PATCH);
+        origin.unsafe_fields.merges_objects = media_type(&head.headers).ends_with("merge-patch+json");
         origin.unsafe_fields.is_certain_write = head.method != Method::POST;
         origin.unsafe_fields.may_update = head.method != Method::POST || may_update(&origin.path) || is_upsert(head);
         origin.unsafe_fields.replaces_shown_record =

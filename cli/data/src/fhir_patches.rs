@@ -45,6 +45,12 @@ pub(crate) fn replaces_shown_resource(bundle: &Value) -> bool {
     matches!(bundle.member("entry"), Some(Value::Array(entries)) if entries.iter().any(is_replacement))
 }
 
+/// Returns whether a `mutation` in GraphQL writes out a resource, and does not take it from a variable.
+pub(crate) fn has_inline_resource(mutation: &str) -> bool {
+    let mut values = mutation.split("res:").skip(1);
+    mutation.contains("resourceType:") || values.any(|value| value.trim_start().starts_with('{'))
+}
+
 /// Returns whether `address` is like `Patient/TKN-…` or `Patient?identifier=TKN-…`.
 pub(crate) fn selects_by_token(address: &str) -> bool {
     let (path, query) = address.split_once('?').unwrap_or((address, ""));

@@ -16,7 +16,7 @@ use symbolon_tokenizer::{FormCounts, Format, RecordReader, Rules};
 use symbolon_wire::Code;
 
 use crate::Origin;
-use crate::input::{Input, TableOptions, begins_with_patient};
+use crate::input::{Input, TableOptions, begins_with_patient, check_not_output};
 use crate::session::{Batch, refused};
 use crate::{Finder, RuleSet, Session, SessionOptions};
 
@@ -68,6 +68,7 @@ struct Tally {
 
 /// Runs `symbolon data hide`.
 pub async fn hide(hide: &Hide, client: &Client) -> Result<(), Error> {
+    check_not_output(hide.files.iter().chain(&hide.names_from).map(PathBuf::as_path))?;
     let finder = match &hide.finder {
         Some(command) => Some(Arc::new(
             while_waiting("starting the finder", Finder::start(command)).await?,

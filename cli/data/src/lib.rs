@@ -44,7 +44,7 @@ mod written_statements;
 pub use api::ApiFilter;
 pub use finder::Finder;
 pub use general_tools::has_writing_method;
-pub use named_people::{has_parameters, is_sql_write};
+pub use named_people::{has_parameters, is_mutation, is_sql_write};
 pub use origin::{Origin, SharedStandIns};
 pub use people::read_key;
 pub use prompts::PromptFilter;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
-use symbolon_tokenizer::field_names::{has_only_staff, is_word_for_relative};
+use symbolon_tokenizer::field_names::{has_only_staff, is_word_for_patient, is_word_for_relative};
 use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{
     ContinuedRequest, Document, Evidence, ImpliedOwner, IssuedStandIns, KeyVersion, Lookups, OpenRequest, PersonToken,
@@ -219,6 +219,9 @@ impl Origin {
             {
                 Some((String::new(), Evidence::Staff))
             }
+            ([], None | Some(Evidence::Weak)) if asks_for_accounts(without_last_id(&subject), tokenizer.rules()) => {
+                Some((String::new(), Evidence::Staff))
+            }
             ([], None) if !is_summary(&subject) => Some((String::new(), Evidence::ListOfPeople)),
             ([id], None) => Some((id.clone(), Evidence::People)),
             (_, None) => Some((String::new(), Evidence::People)),
@@ -347,6 +350,17 @@ fn asks_for_contacts(subject: &str, rules: &Rules) -> bool {
     rules.cover_only_patients() && field_words(subject).last().is_some_and(is_word)
 }
 
+/// Returns whether a path or a tool returns users, employees or the like, although the rules are for patients.
+fn asks_for_accounts(subject: &str, rules: &Rules) -> bool {
+    const ACCOUNTS: [&str; 7] = ["account", "admin", "employee", "me", "staff", "user", "whoami"];
+    let words = field_words(subject);
+    rules.cover_only_patients()
+        && words
+            .last()
+            .is_some_and(|word| ACCOUNTS.contains(&word.trim_end_matches('s')))
+        && !words.iter().any(|word| is_word_for_patient(word))
+}
+
 /// Returns whether `path` is like `/patients/doctors`. `/patients/same-doctor` returns patients.
 fn ends_with_staff(path: &str) -> bool {
     let segment = path.rsplit('/').next().unwrap_or_default();
@@ -383,6 +397,16 @@ mod tests {
                 "{path}"
             );
         }
+    }
+
+    #[test]
+    fn an_account_is_no_patient() {
+        let rules = Rules::parse("[fields]\nid = 'person'\npatient_id = 'person'").unwrap();
+        assert_eq!(
+            ["/v1/users", "/me", "list_employees"].map(|path| asks_for_accounts(path, &rules)),
+            [true; 3]
+        );
+        assert!(!asks_for_accounts("/patients/me", &rules) && !asks_for_accounts("/users", &Rules::default()));
     }
 
     #[test]

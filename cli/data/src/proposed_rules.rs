@@ -103,7 +103,7 @@ pub(crate) fn add_proposed_rules(sample: &mut Sample, rules: &mut Rules, own_rul
                 rule.is_plain_person_id() && !sample.has_beside(field, &["birthday"])
                     || rule.field.to_lowercase().starts_with(&name.to_lowercase())
             });
-        let kind = match kind.starts_with("person") && (is_other || !has_same_ids(&name, rules)?) {
+        let kind = match kind.starts_with("person") && (is_other || !has_same_ids(&name, field, sample, rules)?) {
             true => kind.replacen("person", "id", 1),
             false => kind,
         };
@@ -237,12 +237,19 @@ pub(crate) fn add_record_forms(
     Ok(())
 }
 
-/// Returns whether the new person field `name` has the ids of the others. It asks if their names suggest otherwise, because
-/// a person with two ids would be erased under only one.
-fn has_same_ids(name: &str, rules: &Rules) -> Result<bool, Error> {
+/// Returns whether the new person field `name` has the ids of the others. It asks if their names or the values in `sample`
+/// suggest otherwise, because a person with two ids would be erased under only one.
+fn has_same_ids(name: &str, field: &SampleField, sample: &Sample, rules: &Rules) -> Result<bool, Error> {
+    let has_other_form = |rule: &Rule| {
+        let mut others = sample
+            .fields()
+            .iter()
+            .filter(|other| other.name != field.name && other.is_person());
+        others.any(|other| other.rule(rules) == Some(rule) && field.has_other_form_than(other))
+    };
     let others = rules
         .iter()
-        .filter(|rule| rule.names_person() && may_have_other_ids(name, &rule.field));
+        .filter(|rule| rule.names_person() && (may_have_other_ids(name, &rule.field) || has_other_form(rule)));
     let Some((other, kind)) = others.map(|rule| (printable(&rule.field), &rule.spelling)).min() else {
         return Ok(true);
     };

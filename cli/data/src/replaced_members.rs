@@ -7,7 +7,7 @@ use regex::{Captures, Regex};
 use symbolon_proxy::rules::AllowRule;
 use symbolon_tokenizer::field_names::precedes_person;
 use symbolon_tokenizer::json::Value;
-use symbolon_tokenizer::{Loss, Rules, Tokenizer, field_words, find_tokens};
+use symbolon_tokenizer::{FIELD_GROUPS, Loss, Rules, Tokenizer, field_words, find_tokens};
 
 use crate::fhir_patches::element_replaced_by;
 use crate::named_people::{compile, has_things};
@@ -137,6 +137,47 @@ pub(crate) fn find_incomplete<'r>(path: &'r str, body: &'r Value, tokenizer: &To
         .or_else(|| find_incomplete_list_in_mutation(body.member("query")?.as_text()?, tokenizer))
 }
 
+/// Returns the name of an object that was not shown whole, if `body` has a new one. Some APIs merge it, and others replace it.
+pub(crate) fn find_incomplete_object<'v>(body: &'v Value, tokenizer: &Tokenizer) -> Option<&'v str> {
+    let members = match body {
+        Value::Array(items) => return items.iter().find_map(|item| find_incomplete_object(item, tokenizer)),
+        Value::Object(members) => members,
+        _ => return None,
+    };
+    let is_operator = |(name, _): &(String, Value)| {
+        name.starts_with(['$', '_']) || ["connect", "create", "update"].contains(&&**name)
+    };
+    // Rails wraps the fields of a record in its type, and JSON:API in `attributes`.
+    let has_fields_of_record = |name: &str| precedes_person(name) || has_things(name) || FIELD_GROUPS.contains(&name);
+    let mut stored_members = members
+        .iter()
+        .filter(|(name, _)| !has_conditions(name) && !["_append", "_prepend", "$push"].contains(&&**name));
+    stored_members.find_map(|(name, value)| match value {
+        Value::Object(inner)
+            if !inner.iter().all(is_operator)
+                && !has_fields_of_record(name)
+                && loss_of(name, tokenizer) == Some(Loss::Members) =>
+        {
+            Some(&**name)
+        }
+        _ => find_incomplete_object(value, tokenizer),
+    })
+}
+
+/// Returns whether `object` has the id of a record that `is_shown`, and a member that was not shown whole. Whatever its request
+/// is called, it then changes that record.
+pub(crate) fn repeats_incomplete_record(
+    object: &Value,
+    is_shown: impl Fn(&str) -> bool,
+    tokenizer: &Tokenizer,
+) -> bool {
+    let Value::Object(members) = object else { return false };
+    let has_id = |(name, id): &(String, Value)| {
+        tokenizer.rules().is_own_key(name) && matches!(id, Value::Scalar(id) if is_shown(id.as_str()))
+    };
+    members.iter().any(has_id) && members.iter().any(|(name, _)| loss_of(name, tokenizer).is_some())
+}
+
 /// Returns the list at the end of a `path` such as `/patients/7/drugs`, if it was not shown whole and `body` takes its place.
 fn find_incomplete_list_in<'p>(path: &'p str, body: &Value, tokenizer: &Tokenizer) -> Option<&'p str> {
     let is_patch = matches!(body, Value::Array(items) if items.first().is_some_and(|item| item.member("op").is_some()));
@@ -209,7 +250,13 @@ fn list_in_form(name: &str) -> Option<&str> {
 
 /// Returns whether `object` is a PATCH inside a batch, or a mutation in GraphQL that may change a record.
 pub(crate) fn is_update(object: &Value) -> bool {
-    has_method(object, &["PATCH", "MERGE"])
+    // JSON-RPC has its verb in `method`.
+    let procedure = object
+        .member("params")
+        .and(object.member("method"))
+        .and_then(Value::as_text);
+    procedure.is_some_and(|name| field_words(name).iter().any(|word| UPDATING_WORDS.contains(&&**word)))
+        || has_method(object, &["PATCH", "MERGE"])
         || object
             .member("query")
             .and_then(Value::as_text)

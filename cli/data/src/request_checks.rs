@@ -247,11 +247,16 @@ impl Session {
             {
                 return Err(usage(format!(
                     "this run has shown '{0}' without some of its values, so this write could delete those or change another item; \
-                     add or change single values, or if that loss is acceptable, the user can add may_replace = [\"{0}\"] at the \
+                     add or change single values with a JSON Patch or a JSON Merge Patch, or if that is safe, the user can add may_replace = [\"{0}\"] at the \
                      top of the rules of {1}",
                     printable(name),
                     self.rule_set()
                 )));
+            }
+            if origin.unsafe_fields.has_inline_resource {
+                return Err(usage(
+                    "this mutation has a FHIR resource in its text, where it cannot be checked; send the whole resource as a variable",
+                ));
             }
             if origin.unsafe_fields.has_disguised_stand_in {
                 return Err(usage(

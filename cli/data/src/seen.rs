@@ -90,7 +90,16 @@ impl PersonHistory {
             spellings => {
                 let spellings = spellings?;
                 warn_about_other_ids(client, rule_set, &spellings).await?;
-                if is_integer_stand_in(&seen.person) {
+                // This warning is optional, so the user needs no permission for it.
+                let has_person_numbers = async || {
+                    rule_set
+                        .read_rules(client, &purpose)
+                        .await
+                        .is_ok_and(|rules| rules.have_person_numbers())
+                };
+                if is_integer_stand_in(&seen.person)
+                    || !seen.person.contains(char::is_alphabetic) && has_person_numbers().await
+                {
                     say(
                         "warning: this has the form of a stand-in. If it is from a tokenized copy, pass the person's real id or their token",
                     );

@@ -63,9 +63,11 @@ impl WrittenDates {
                 .last()
                 .is_some_and(|word| word == "version" || word == "model")
         };
-        if text.len() == "YYYYMMDD".len() && text.bytes().all(|byte| byte.is_ascii_digit()) {
+        // HL7 appends the time of day.
+        let digit_count = text.bytes().take_while(u8::is_ascii_digit).count();
+        if digit_count == "YYYYMMDD".len() && text.len() == digit_count || [12, 14].contains(&digit_count) {
             self.possible_days
-                .insert(format!("{}-{}-{}", &text[..4], &text[4..6], &text[6..]));
+                .insert(format!("{}-{}-{}", &text[..4], &text[4..6], &text[6..8]));
         }
         for date in rules.dates_in(field, text).into_iter().filter(|_| !is_version()) {
             let label = label_at_end_of(&text[..date.start]).filter(|_| field.is_empty() || may_have_statement(field));
@@ -85,6 +87,11 @@ impl WrittenDates {
             }
             self.fields_by_day.entry(date.day).or_insert_with(|| name.to_owned());
         }
+    }
+
+    /// Adds a `day` that may be something else, and so counts only if it was shown.
+    pub(crate) fn add_possible_day(&mut self, day: String) {
+        self.possible_days.insert(day);
     }
 
     /// Notes a `text` in or below a field for dates that is in no known format, or is only a part of a date.
@@ -207,18 +214,22 @@ fn without_operator(name: &str) -> &str {
         .map_or(name, |(field, _)| field)
 }
 
-/// Returns the date of an `object` with the members `year`, `month` and `day`.
+/// Returns the date of an object with the members `year`, `month` and `day`.
 pub(crate) fn date_in_parts(object: &Value) -> Option<String> {
-    let number = |name: &str| match object.member(name)? {
+    date_of(["year", "month", "day"].map(|name| object.member(name)))
+}
+
+/// Returns the date of a list such as `[2026, 3, 1]`, as Jackson writes it. A time of day can follow.
+pub(crate) fn date_in_items(items: &[Value]) -> Option<String> {
+    date_of([0, 1, 2].map(|position| items.get(position))).filter(|_| items.len() <= 7)
+}
+
+fn date_of(parts: [Option<&Value>; 3]) -> Option<String> {
+    let [year, month, day] = parts.map(|part| match part? {
         Value::Scalar(number) => number.as_str().parse::<u16>().ok(),
         _ => None,
-    };
-    Some(format!(
-        "{}-{:02}-{:02}",
-        number("year")?,
-        number("month")?,
-        number("day")?
-    ))
+    });
+    Some(format!("{}-{:02}-{:02}", year?, month?, day?))
 }
 
 /// Returns whether `new_dates` has the field in a `name` such as `day`, `day__gte` or `day(1i)`.

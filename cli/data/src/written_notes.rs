@@ -39,6 +39,8 @@ pub(crate) struct WrittenNotes {
     people: BTreeSet<PersonToken>,
     /// The same for the notes whose own record does not say whose it is.
     unpaired_people: BTreeSet<PersonToken>,
+    /// The people whose records the whole request selects by their keys.
+    selected_people: BTreeSet<PersonToken>,
     /// The stand-ins of those values. They select no record.
     stand_ins: BTreeSet<String>,
     /// Whether a record says whose it is, and its note has somebody else's value.
@@ -75,6 +77,8 @@ impl WrittenNotes {
                 .get(id)
                 .is_some_and(|owner| has_things(name) && self.people.iter().any(|person| *person != owner))
         });
+        let has_other_record = has_other_record
+            || !self.selected_people.is_empty() && self.selected_people.union(&self.people).nth(1).is_some();
         let named = match named.is_empty() {
             true => segments().filter_map(|segment| owners.get(segment)).collect(),
             false => named,
@@ -120,16 +124,36 @@ impl<'a> NoteChecker<'a> {
     /// whose records the run has shown its `id` or its `visit_id`. A request can be wrong about the first.
     pub(crate) fn people_of_record(&self, members: &[(String, Value)]) -> BTreeSet<PersonToken> {
         let mut people = self.people_in_person_fields(members);
+        people.extend(self.owners_of_keys(members, !people.is_empty()));
+        people
+    }
+
+    /// Notes whose records the `members` at the top of a body or a query select, even if a note inside says otherwise.
+    pub(crate) fn note_selected_records(&self, members: &[(String, Value)], notes: &mut WrittenNotes) {
+        notes.selected_people.extend(self.owners_of_keys(members, true));
+    }
+
+    /// Returns the people in whose records the run has shown the keys among `members`. If the request `has_person`, a key
+    /// that others can share does not count.
+    fn owners_of_keys(&self, members: &[(String, Value)], has_person: bool) -> Vec<PersonToken> {
         // Another patient can have had the same drug, or be the parent.
         let may_be_shared =
             |name: &str| matches!(&*field_words(name), [.., noun, _] if noun == "parent" || is_shared_by_people(noun));
-        let has_person = !people.is_empty();
-        let keys = members
-            .iter()
-            .filter(|(name, _)| !self.values.is_empty() && self.is_key(name) && !(has_person && may_be_shared(name)))
-            .flat_map(|(_, key)| ids_in(key));
-        people.extend(keys.filter_map(|key| self.owners.get(key)));
-        people
+        let is_reference = |name: &str, key: &Value| {
+            name == "ids"
+                || matches!(key, Value::Scalar(_))
+                    && name.len() <= KEY_BYTES_MAX
+                    && has_things(name)
+                    && !is_shared_by_people(name)
+                    && !self.tokenizer.rules().have_note_in(name)
+        };
+        let keys = members.iter().filter(|(name, key)| {
+            !self.values.is_empty()
+                && (self.is_key(name) || is_reference(name, key))
+                && !(has_person && may_be_shared(name))
+        });
+        let keys = keys.flat_map(|(_, key)| ids_in(key)).filter(|key| !is_name_token(key));
+        keys.filter_map(|key| self.owners.get(key)).collect()
     }
 
     fn people_in_person_fields(&self, members: &[(String, Value)]) -> BTreeSet<PersonToken> {

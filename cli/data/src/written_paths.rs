@@ -40,6 +40,20 @@ pub(crate) fn without_form_prefix(field: &str) -> Option<&str> {
     number.parse::<u32>().is_ok().then_some(name)
 }
 
+/// Returns the `tags` of `new_tags`, `addTags` or `tags_to_add`.
+pub(crate) fn without_verb(field: &str) -> Option<&str> {
+    let rest = ["add", "append", "new", "set"]
+        .iter()
+        .find_map(|verb| field.strip_prefix(verb));
+    let start = || {
+        ["_to_add", "ToAdd", "_add", "Add"]
+            .iter()
+            .find_map(|end| field.strip_suffix(end))
+    };
+    rest.filter(|rest| rest.starts_with(|sign: char| !sign.is_lowercase()))
+        .or_else(start)
+}
+
 /// Returns the field that ends a path such as `/patients/7/status.json` or `/Patients(7)/status/$value`.
 pub(crate) fn field_in_path(path: &str) -> &str {
     let segment = path.rsplit('/').find(|segment| !["", "$value"].contains(segment));
@@ -65,6 +79,10 @@ mod tests {
         ] {
             assert_eq!(last_name_in(path), "blood-type", "{path}");
         }
+        assert_eq!(
+            ["addTags", "tags_to_add", "address"].map(without_verb),
+            [Some("Tags"), Some("tags"), None]
+        );
         assert_eq!(without_form_prefix("visit-10-blood-type"), Some("blood-type"));
     }
 }

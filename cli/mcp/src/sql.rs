@@ -1,7 +1,7 @@
 //! Recognizes the calls that only read, because some servers have one tool for all SQL statements.
 
 use serde_json::{Map, Value};
-use symbolon_data::{has_parameters, is_sql_write};
+use symbolon_data::{has_parameters, is_mutation, is_sql_write};
 
 /// Returns whether `text` is an SQL statement that changes nothing. It is meant to catch mistakes, and not attacks.
 fn is_query(text: &str) -> bool {
@@ -61,11 +61,11 @@ pub(super) fn has_only_query(arguments: &str) -> bool {
     })
 }
 
-/// Returns whether a string in a tool's `arguments` is an SQL statement that changes rows.
+/// Returns whether a string in a tool's `arguments` is an SQL statement that changes rows, or a write in GraphQL or Cypher.
 pub(super) fn has_write(arguments: &str) -> bool {
     fn is_in(value: &Value) -> bool {
         match value {
-            Value::String(text) => is_sql_write(text),
+            Value::String(text) => is_sql_write(text) || is_mutation(text),
             Value::Array(items) => items.iter().any(is_in),
             Value::Object(members) => members.values().any(is_in),
             _ => false,
@@ -104,6 +104,12 @@ pub(super) fn only_queries_differ(arguments: &str, restored: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_mutation_is_a_write_in_any_tool() {
+        assert!(has_write(r#"{"query":"mutation { move(day: 3) { id } }"}"#));
+        assert!(!has_write(r#"{"query":"{ mutations { id } }"}"#));
+    }
 
     #[test]
     fn a_statement_that_stores_values_is_a_write_in_any_tool() {

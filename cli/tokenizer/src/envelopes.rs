@@ -35,7 +35,7 @@ const WRAPPERS: [&str; 11] = [
 /// The members that have the content of a message.
 const CONTENTS: [&str; 7] = ["result", "_source", "body", "data", "payload", "doc", "response"];
 /// The members in which some APIs keep all fields of a record but its id.
-pub(crate) const FIELD_GROUPS: [&str; 5] = ["_source", "attributes", "fields", "properties", "doc"];
+pub const FIELD_GROUPS: [&str; 5] = ["_source", "attributes", "fields", "properties", "doc"];
 /// The words for the institutions that can stand beside their patients.
 const INSTITUTIONS: [&str; 8] = [
     "hospital",

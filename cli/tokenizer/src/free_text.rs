@@ -13,7 +13,7 @@ use crate::field_names::personal_kind;
 use crate::json::is_number;
 use crate::keys::{KeyVersion, Person, PersonToken, is_integer_stand_in};
 use crate::known_values::AMBIGUOUS_ID;
-use crate::note_dates::{NoteDate, find_note_dates, touches_word};
+use crate::note_dates::{NoteDate, find_note_dates, is_end_of_period, touches_word};
 use crate::notices::NoticeKind;
 use crate::numbers::{digit_groups, digits_of, without_country_code};
 use crate::ordinary_words::may_be_negation;
@@ -474,7 +474,12 @@ impl StandInWriter<'_> {
                 _ if starts.contains(&range.start) => return None,
                 // A label can be published, and then its moved date would reveal the shift too. An id with a moved
                 // date could be another thing's.
-                Ok(date) if kind == Kind::Text && !is_joined && !touches_word(text, &range) => {
+                Ok(date)
+                    if kind == Kind::Text
+                        && !is_joined
+                        && !touches_word(text, &range)
+                        && !is_end_of_period(text, &range) =>
+                {
                     Replacement::StandIn(date.into())
                 }
                 _ => Replacement::StandIn(REMOVED.into()),

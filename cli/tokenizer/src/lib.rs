@@ -79,6 +79,7 @@ pub use csv::Columns;
 pub use document::Document;
 pub use echoes::{OpenRequest, RestoredValue};
 pub use encoding::is_encoding;
+pub use envelopes::FIELD_GROUPS;
 pub use error::Error;
 pub use escapes::unescape;
 pub use fhir::{FHIR_RULES, RELEASED_FHIR_RULES};

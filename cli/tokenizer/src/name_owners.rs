@@ -175,6 +175,15 @@ pub(crate) fn is_unknown_parent(parent: &str) -> bool {
     parent.len() > NAME_BYTES_MAX || !field_words(parent).iter().all(is_own)
 }
 
+/// Returns whether a list inside a record is like `passengers`, which does not say which of them is the record's person.
+pub(crate) fn is_list_of_several(name: &str) -> bool {
+    let words = field_words(&name[..name.floor_char_boundary(NAME_BYTES_MAX)]);
+    words
+        .last()
+        .and_then(|word| word.strip_suffix('s'))
+        .is_some_and(|word| consists_of_own_words(word) && word != "patient")
+}
+
 /// Returns whether `word` is like `patients` or `patfirst`, and not like `pathologist`.
 fn consists_of_own_words(word: &str) -> bool {
     let mut rests = OWN_WORDS.split(' ').filter_map(|own| word.strip_prefix(own));

@@ -239,6 +239,23 @@ fn is_part_of_word(text: &str, range: Range<usize>) -> bool {
         || after.strip_prefix('_').unwrap_or(after).starts_with(is_letter)
 }
 
+/// Returns whether the ISO date at `range` is one end of a period whose other end has no year, and so would not move.
+pub(crate) fn is_end_of_period(text: &str, range: &Range<usize>) -> bool {
+    static SIDES: LazyLock<[Regex; 2]> = LazyLock::new(|| {
+        let (word, number) = (" (?:to|through|thru|until|till|bis) (?:the )?", "[0-3]?[0-9]");
+        let named_day = format!(r"{MONTH}\.? {number}(?:st|nd|rd|th)?|{number}(?:st|nd|rd|th)?(?: of)? {MONTH}");
+        let day = format!("{named_day}|{number}(?:st|nd|rd|th)|[01][0-9]-[0-3][0-9]|{number}/{number}");
+        [
+            format!("(?i)(?:^|[ (])(?:(?:{day}){word}|(?:{named_day}) ?[-–] ?)$"),
+            format!("(?i)^(?:{word}(?:{day})| ?[-–] ?(?:{named_day}))(?-u:\\b)(?<year>[-/, ]+[0-9]{{4}})?"),
+        ]
+        .map(|pattern| crate::compile(&pattern))
+    });
+    let ([first_day, last_day], after) = (&*SIDES, &text[range.end..]);
+    let last_day = last_day.captures(&after[..after.floor_char_boundary(2 * CONTEXT_BYTES)]);
+    first_day.is_match(last_bytes(&text[..range.start])) || last_day.is_some_and(|parts| parts.name("year").is_none())
+}
+
 /// Returns whether an underscore joins the ISO date at `range` to a word, or a letter follows it that begins no time.
 pub(crate) fn touches_word(text: &str, range: &Range<usize>) -> bool {
     let (before, after) = (&text[..range.start], &text[range.end..]);

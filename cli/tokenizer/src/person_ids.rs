@@ -60,6 +60,12 @@ pub(crate) fn is_person_id(text: &str) -> bool {
             .any(|placeholder| placeholder.eq_ignore_ascii_case(text))
 }
 
+/// Returns whether `text` mixes its cases like a generated id, and unlike words that are joined.
+pub(crate) fn is_random_id(text: &str) -> bool {
+    let capital_count = text.matches(char::is_uppercase).count();
+    text.len() >= CASE_SENSITIVE_CHARS_MIN && text.contains(char::is_lowercase) && 4 * capital_count > text.len()
+}
+
 /// Returns whether `id` is what databases write for an unknown person. The sets of earlier releases take it for a real id.
 pub(crate) fn is_placeholder_id(id: &str) -> bool {
     const MARKERS: [&str; 8] = ["-1", "ditto", "false", "[null]", "<null>", "(blank)", "(empty)", "#nv"];

@@ -24,8 +24,8 @@ use crate::keyed_records::maps_with_keys_of_people;
 use crate::keys::{KeyVersion, Keys, PersonToken};
 use crate::links::leads_to_page;
 use crate::name_owners::{
-    class_of_thing_name, groups_fields_of_other, is_labelled_value, is_nested_name_of_other, is_somebody_else,
-    is_unknown_parent,
+    class_of_thing_name, groups_fields_of_other, is_labelled_value, is_list_of_several, is_nested_name_of_other,
+    is_somebody_else, is_unknown_parent,
 };
 use crate::notices::{Notice, NoticeKind, Notices};
 use crate::owners::Owners;
@@ -532,7 +532,9 @@ impl<'a> Planner<'a> {
                     self.keys.version() == KeyVersion::Two
                         && !rule.field.contains('.')
                         && (is_unknown_parent(place.name)
-                            || place.person.is_some() && is_somebody_else(place.name, self.rules))
+                            || place.person.is_some()
+                                && (is_somebody_else(place.name, self.rules)
+                                    || place.is_item && is_list_of_several(place.name)))
                 };
                 rule.kind == Kind::Name
                     && !place.is_fhir

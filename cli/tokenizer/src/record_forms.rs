@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::envelopes::FIELD_GROUPS;
-use crate::field_names::{is_plain_name, is_word_for_person, names_person, personal_kind};
+use crate::field_names::{is_full_name, is_plain_name, is_word_for_person, names_person, personal_kind};
 use crate::field_words::field_words;
 use crate::implied_owners::{Evidence, ImpliedOwner};
 use crate::json::{Value, is_identifier};
@@ -162,6 +162,10 @@ enum PersonSign {
     Name,
     /// It has a name, and an address or a number, as a ward can too.
     Contact,
+    /// It has a `full_name`, as a drug or a repository can too.
+    FullName,
+    /// It has that, and an address or a number.
+    FullContact,
     /// It has a birthday or a surname, or it is in a list of people.
     Certain,
 }
@@ -184,6 +188,7 @@ impl SampledForms {
         let mut fields = Vec::new();
         collect_personal_fields(members, &mut fields);
         let has_name = fields.iter().any(|(name, _)| is_plain_name(name));
+        let has_full_name = fields.extract_if(.., |(name, _)| is_full_name(name)).count() > 0;
         let is_contact =
             |(name, kind): &(String, Kind)| matches!(kind, Kind::Alias | Kind::Number) || name.contains("mail");
         let sign = if is_thing {
@@ -195,6 +200,10 @@ impl SampledForms {
             .any(|(name, _)| names_person(&normalize(name)) || key_of_reference(name).is_some())
         {
             PersonSign::Excluded
+        } else if has_full_name && fields.iter().any(is_contact) {
+            PersonSign::FullContact
+        } else if has_full_name {
+            PersonSign::FullName
         } else if has_name && fields.iter().any(is_contact) {
             PersonSign::Contact
         } else if has_name {

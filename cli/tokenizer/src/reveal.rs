@@ -325,6 +325,8 @@ impl Revealer<'_> {
                     .strip_prefix('-')
                     .is_some_and(|rest| {
                         without_line_break(without_soft_break(rest)).starts_with(char::is_alphanumeric)
+                            || rest.starts_with('…')
+                            || rest.starts_with("..")
                     });
             match self.values.get(&in_original_case(token)).filter(|_| !is_damaged) {
                 Some(value) if self.is_json => {

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use percent_encoding::utf8_percent_encode;
 
 use crate::birthdays::may_be_eastern_midnight;
-use crate::dates::{Shift, find_iso_dates, is_swapped_date};
+use crate::dates::{Shift, is_swapped_date};
 use crate::document::{Field, MemberName, MentionedPatients, Part};
 use crate::envelopes::{
     is_cursor, is_type_of_other_range, signals_error, with_fitting_wrapper, withheld_answer, withheld_error,
 };
-use crate::fhir::{Definition, Reference, VERSION_ELEMENTS, rewrite_query};
+use crate::fhir::{Definition, Reference, VERSION_ELEMENTS, may_have_id_in_url, rewrite_query, shown_part};
 use crate::field_names::is_foreign_key;
 use crate::field_words::field_words;
 use crate::free_text::KEPT_DIGITS_MAX;
@@ -28,7 +28,7 @@ use crate::tokenizer::{JsonType, Lookups, StandIn, StandInKind, Tokenizer};
 use crate::value_classes::name_checksum;
 
 /// The most digits that a version can have without being a time.
-const COUNTER_DIGITS_MAX: usize = 7;
+pub(crate) const COUNTER_DIGITS_MAX: usize = 7;
 /// The most people that one record can be about.
 const OWNERS_MAX: usize = 16;
 /// The number of fields before and after a date among which those of its record are looked for.
@@ -404,6 +404,11 @@ impl<'a> StandInWriter<'a> {
             Kind::Keep if field.is_fhir && person.is_some_and(|person| self.is_known_number(field, person)) => {
                 return Err(NoticeKind::KnownNumber);
             }
+            kind @ (Kind::Keep | Kind::Canonical)
+                if field.is_fhir && self.has_id_in_url(shown_part(value, kind), person) =>
+            {
+                return Err(NoticeKind::KnownNumber);
+            }
             Kind::Keep if person.is_some_and(|person| self.may_be_forgotten_number(field, person)) => {
                 return Err(NoticeKind::Forgotten);
             }
@@ -523,33 +528,6 @@ impl<'a> StandInWriter<'a> {
             kind => self.token_or_number(kind, value, person).ok_or(NoticeKind::WrongForm)?,
         };
         Ok(field.value.with_same_type(text))
-    }
-
-    /// Returns whether `field` has a long id or a phone number of `person`: as a JSON number, as in a form's answer, or in a
-    /// hospital's own code.
-    fn is_known_number(&self, field: &Field, person: &Person) -> bool {
-        let value = field.value.canonical();
-        let may_have_value = match field.value {
-            Scalar::Literal(_) => value.bytes().all(|byte| byte.is_ascii_digit()),
-            Scalar::Text(_) => is_long_local_code(field) || field.rule.field == "system" && may_have_id_in_url(value),
-        };
-        // The tag of an import can be its day, which would reveal the shift.
-        is_long_local_code(field) && find_iso_dates(value).next().is_some()
-            || may_have_value && value.len() >= COUNTER_DIGITS_MAX && self.has_known_value(value, person)
-    }
-
-    /// Returns whether `text` has an id, a number or two words of a name of `person`.
-    fn has_known_value(&self, text: &str, person: &Person) -> bool {
-        let known_values = &self.tokenizer.known_values;
-        !known_values
-            .find_for_person(person.token(), text, Kind::Term)
-            .is_empty()
-    }
-
-    /// Returns whether `field` has such a code, and the numbers of `person` may have been forgotten.
-    fn may_be_forgotten_number(&self, field: &Field, person: &Person) -> bool {
-        let known_values = &self.tokenizer.known_values;
-        known_values.has_forgotten() && is_long_local_code(field) && !known_values.has_name(person.token())
     }
 
     /// Returns whether `text` has the token for a name or an address outside the current record.
@@ -762,19 +740,4 @@ impl<'a> StandInWriter<'a> {
             },
         })
     }
-}
-
-/// Returns whether `field` has a hospital's own code that could be a record number, an email address or the name of a file.
-fn is_long_local_code(field: &Field) -> bool {
-    let value = field.value.canonical();
-    field.has_local_code
-        && field.rule.field == "code"
-        && value.len() >= COUNTER_DIGITS_MAX
-        && value.contains(|sign: char| sign.is_numeric() || "@_. ".contains(sign))
-}
-
-/// Returns whether a URL has a query, or a segment with several digits that may be an id. An OID has none.
-fn may_have_id_in_url(url: &str) -> bool {
-    let may_be_id = |segment: &str| !segment.contains('.') && segment.matches(char::is_numeric).nth(1).is_some();
-    url.contains('?') || url.split('/').skip(3).any(may_be_id)
 }

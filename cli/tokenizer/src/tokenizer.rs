@@ -26,7 +26,7 @@ use crate::notices::{Notice, NoticeKind, Notices};
 use crate::numbers::digits_of;
 use crate::ordinary_words::without_words_for_places;
 use crate::person_fields::is_named_id;
-use crate::person_ids::{is_person_id, usual_spelling};
+use crate::person_ids::{is_person_id, is_random_id, usual_spelling};
 use crate::planner::Planner;
 use crate::reader::Record;
 use crate::recent::Recent;
@@ -34,6 +34,7 @@ use crate::related_people::has_relatives;
 use crate::rows::TablePlan;
 use crate::rules::{Kind, PersonForm, Rules};
 use crate::stand_ins::{MissingKey, StandInWriter};
+use crate::text::is_unspaced;
 use crate::value_classes::{ValueClass, name_checksum};
 
 /// The number of stand-in numbers that are recognized in prompts, and left as they are.
@@ -635,6 +636,9 @@ impl Tokenizer {
                 && field.rule.field != "value"
                 && !value.contains([' ', '@'])
                 && value.matches(char::is_numeric).count() < 3
+                && !is_random_id(value)
+                && !(["line", "subscriberId", "text"].contains(&&*field.rule.field)
+                    && value.contains(|sign: char| sign.is_numeric() || is_unspaced(sign)))
         };
         Some(match field.kind {
             // R writes NA for a missing value, but Na is a surname too.

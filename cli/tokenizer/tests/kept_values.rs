@@ -187,3 +187,27 @@ fn the_text_of_a_code_loses_the_surname_of_a_conditional_subject() {
     let condition = run.json(&json!({"resourceType": "Condition", "subject": subject, "code": {"text": "Rash"}}));
     assert_eq!(condition["code"]["text"], "Rash");
 }
+
+#[test]
+fn fhir_loses_an_id_in_any_url_and_an_address_without_spaces() {
+    let (id, address) = ("erXuFYUfucBZaryVksYEcMg3", "臺北市大安區和平東路二段96號");
+    let resources = [
+        json!({"resourceType": "Patient", "id": id, "name": [{"family": "Lee", "given": ["Ann"]}], "address": [{"text": address}]}),
+        json!({
+            "resourceType": "CarePlan", "subject": {"reference": format!("Patient/{id}")}, "note": [{"text": format!("home: {address}")}],
+            "identifier": [{"system": format!("urn:ehr:patient:{id}")}, {"system": "urn:oid:2.16.840.1"}],
+            "instantiatesUri": [format!("https://ehr.example/patients/{id}/plan")],
+            "instantiatesCanonical": [format!("https://ehr.example/{id}/plan"), "https://ehr.example/plans/20451"],
+        }),
+        json!({"resourceType": "Medication", "identifier": [{"system": format!("https://ehr.example/summary?pid={id}")}]}),
+    ];
+    let mut run = Run::with_keys(Rules::parse(FHIR_RULES).unwrap(), false, KeyVersion::Two);
+    let shown = resources.map(|resource| run.hide(&resource.to_string())).concat();
+    assert!(!shown.contains(id) && !shown.contains(address), "{shown}");
+    assert!(
+        ["home: ", "2.16.840.1", "plans/20451"]
+            .iter()
+            .all(|kept| shown.contains(kept)),
+        "{shown}"
+    );
+}

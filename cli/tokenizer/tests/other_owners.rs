@@ -250,6 +250,10 @@ fn a_member_keeps_its_name_if_a_condition_has_the_same_words() {
 fn a_note_keeps_a_unit_and_loses_an_abbreviated_street_and_the_date_in_a_file_name() {
     for (note, expected) in [
         ("Mr Ng has <0.04 ng/mL", "Mr _ has <0.04 ng/mL"),
+        (
+            "from 2026-03-14 to 03-18; March 14 to 2026-03-18",
+            "from [removed] to 03-18; March 14 to [removed]",
+        ),
         ("in /home/ng/scans", "in /home/_/scans"),
         (
             "Lives at 12 Elm St. with 12 elm stumps",
@@ -301,4 +305,12 @@ fn the_display_of_a_mother_is_not_stored_under_the_key_of_her_child() {
     let note = shown["note"][0]["text"].as_str().unwrap();
     assert_eq!(blank(note), "_ came");
     assert!(!note.contains(child["id"].as_str().unwrap()), "{note}");
+}
+
+#[test]
+fn a_name_in_a_list_of_participants_does_not_let_a_note_pass() {
+    let visit =
+        json!({"patient_id": 7, "note": "Ann Lee came", "participants": [{"first_name": "Raj", "last_name": "Smith"}]});
+    let shown = new_run("patient_id=person; first_name=name; last_name=name; note=text", false).json(&visit);
+    assert!(shown["participants"].is_array() && shown["note"].is_null(), "{shown}");
 }

@@ -308,3 +308,17 @@ fn a_page_of_hal_and_the_author_of_a_page_get_no_misleading_rules() {
     assert_eq!(propose(page), "id=person; lastName=name; visits.id=id; number=?");
     assert!(!propose(r#"{"object":"page","id":"a","created_by":{"object":"user","id":"b"}}"#).contains("person"));
 }
+
+#[test]
+fn the_id_beside_a_birthday_in_attributes_is_a_persons_and_a_full_name_alone_is_not() {
+    assert!(propose(r#"{"data":[{"id":"a","attributes":{"dob":"1980-05-15"}}]}"#).starts_with("id=person"));
+    let (mut reader, mut sample) = (RecordReader::new(None), Sample::default());
+    let records =
+        r#"[{"id":1,"full_name":"Ann Lee","email":"a@example.org"},{"id":1,"full_name":"ann/help","stars":3}]"#;
+    reader.push(records.as_bytes(), true).unwrap();
+    sample.add(&reader.next_record(&header_score).unwrap().unwrap());
+    let mut forms = symbolon_tokenizer::RecordForms::default();
+    forms.learn(&sample.forms, None, true);
+    assert_eq!(forms.person.names(), ["email", "full_name"]);
+    assert_eq!(forms.others[0].names(), ["full_name", "stars"]);
+}

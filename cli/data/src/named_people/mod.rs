@@ -28,6 +28,7 @@ use crate::rule_set::without_patient_type;
 pub(crate) use filters::is_widening;
 use filters::{id_in_unknown_syntax, in_filter, is_syntax};
 pub(crate) use mutations::ASSIGNING_OPERATORS;
+pub use mutations::is_mutation;
 use paths::{FILLER_WORDS, without_extension, without_lookup_words};
 pub(crate) use paths::{add_segment, evidence_for_owner, in_path, selects_others, subject_of, without_format};
 use restrictions::{adds_results, includes_others, may_restrict};

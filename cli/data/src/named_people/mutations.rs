@@ -12,6 +12,11 @@ const CONDITIONS: [&str; 3] = ["where", "filter", "pk_columns"];
 /// The members that only say how their parent gets its value.
 pub(crate) const ASSIGNING_OPERATORS: [&str; 5] = ["set", "add", "append", "push", "each"];
 
+/// Returns whether `statement` is such a write.
+pub fn is_mutation(statement: &str) -> bool {
+    written_values(statement).is_some()
+}
+
 /// Returns each string, number and variable that `statement` stores, with its field, or `None` if it is no such write.
 pub(super) fn written_values(statement: &str) -> Option<Vec<(&str, &str)>> {
     static GRAPHQL: LazyLock<Regex> = LazyLock::new(|| compile(r"(?-u)(?:^|[;)}\n])\s*mutation\b[\s\w]*[({@]"));

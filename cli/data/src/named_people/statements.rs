@@ -98,6 +98,15 @@ pub(crate) fn is_graphql_request(name: &str, text: &str) -> bool {
     name == "query" && text.trim_end().ends_with('}') && FIELD_WITH_FIELDS.is_match(text)
 }
 
+/// Returns the `Patient` of `node(id: 7) { ... on PatientNode {`, with which Relay fetches any record. `after` is the text
+/// after the name of the argument.
+fn type_of_node<'s>(field: &str, after: &'s str) -> Option<&'s str> {
+    static FRAGMENT: LazyLock<Regex> = LazyLock::new(|| compile(r"(?-u)\bon\s+(\w+?)(?:Node|Type)?\s*\{"));
+    let after =
+        Some(&after[..after.floor_char_boundary(CONTEXT_BYTES)]).filter(|_| field == "node" || field == "nodes")?;
+    Some(FRAGMENT.captures(after)?.get(1)?.as_str())
+}
+
 /// Returns the GraphQL field whose arguments continue after `before`.
 fn enclosing_field(before: &str) -> Option<&str> {
     static OPENING: LazyLock<Regex> = LazyLock::new(|| compile(r"(?-u)(\w+)\s*(?:\(|:\s*\{)"));
@@ -140,6 +149,7 @@ pub(super) fn in_statement(statement: &str, request: &Value, rules: &Rules, ids:
             table.or(written_table)
         } else {
             enclosing_field(&statement[..name.start()])
+                .map(|field| type_of_node(field, &statement[name.end()..]).unwrap_or(field))
         };
         names_people(name.as_str(), subject.unwrap_or_default(), rules)
     };

@@ -335,3 +335,13 @@ fn an_operator_in_a_path_or_beside_a_filter_can_select_other_people() {
         assert_eq!(ids.join(" "), expected, "{path}?{form}");
     }
 }
+
+#[test]
+fn a_node_of_relay_names_a_person_by_its_type() {
+    for (type_name, is_named) in [("PatientNode", true), ("VisitNode", false)] {
+        let body = format!(r#"{{"query":"{{ node(id: 8) {{ ... on {type_name} {{ code }} }} }}"}}"#);
+        let mut ids = Vec::new();
+        in_json(&Value::parse(&body).unwrap(), "/graphql", &Rules::default(), &mut ids);
+        assert_eq!(ids.iter().any(|id| id == "8"), is_named, "{type_name}");
+    }
+}

@@ -1,32 +1,32 @@
 //! Finds the fields of a request that must not be stored as they are.
 
 mod false_values;
+mod replacements;
 
 use std::collections::BTreeSet;
 
 use symbolon_tokenizer::field_names::is_word_for_person;
 use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{
-    PersonToken, RestoredValue, Tokenizer, find_tokens, is_name_token, with_plain_hyphens, with_usual_prefixes,
+    PersonToken, RestoredValue, Tokenizer, find_tokens, is_integer_stand_in, is_name_token, with_plain_hyphens,
+    with_usual_prefixes,
 };
 
 use crate::disguised_stand_ins::{decoded_bytes, has_divided_number};
-use crate::fhir_patches::{is_reading_operation, patched_resources, replaces_shown_resource};
+use crate::fhir_patches::{has_inline_resource, is_reading_operation, patched_resources, replaces_shown_resource};
 use crate::named_people::{
     ASSIGNING_OPERATORS, PEOPLE_MAX, Reach, StoredValue, assignments, bound_values, has_parameters,
     has_syntax_of_storing, is_call, may_have_statement, resembles_storing, stored_values, with_bound_values,
 };
-use crate::replaced_members::{
-    find_incomplete, has_record, is_revision, is_shown_resource, is_unlisted_put, is_update, replaces_without_address,
-};
 use crate::update_expressions::updated_attributes;
 use crate::write_conditions::{has_conditions, may_be_abbreviation, reach_of_mutation, widens_selection};
 use crate::write_scripts::{defines_variables, is_write_command, is_write_script, names_in};
-use crate::written_dates::{DatePlace, WrittenDates, date_in_parts, only_finds_records};
+use crate::written_dates::{DatePlace, WrittenDates, date_in_items, date_in_parts, only_finds_records};
 use crate::written_notes::{NoteChecker, RecordOwners, WrittenNotes};
 use crate::written_numbers::NumberChecker;
 use crate::written_paths::{
     NAME_BYTES_MAX, field_in_path, is_search, last_name_in, names_in_path, path_in_patch, without_form_prefix,
+    without_verb,
 };
 use crate::written_statements::{
     has_write_statement, is_query, is_query_with_values, is_statement, only_reads, placeholder_names,
@@ -57,6 +57,10 @@ pub(crate) struct UnsafeFields {
     pub(crate) has_unknown_column: bool,
     /// Whether a statement that cannot be parsed, or is beyond the limits, may store a real value.
     pub(crate) has_unparsed_write: bool,
+    /// Whether a mutation in GraphQL writes out a FHIR resource, whose elements cannot be checked there.
+    pub(crate) has_inline_resource: bool,
+    /// Whether the request is a JSON Merge Patch, whose objects never replace the stored ones.
+    pub(crate) merges_objects: bool,
     /// A kept field that a script mentions, whose request has a name or an email address.
     pub(crate) in_script: Option<String>,
     /// Whether a stand-in is in base64 or in several members, where it does not turn back.
@@ -151,8 +155,18 @@ impl<'a> FieldChecker<'a> {
             self.found.dates.add_path(self.tokenizer.rules(), path);
         }
         let pairs = path.split('/').zip(path.split('/').skip(1));
+        let is_personal = |restored: &&RestoredValue| {
+            let stand_in = restored.stand_in();
+            restored.value().contains('@') || !stand_in.starts_with("TKN") && !is_integer_stand_in(stand_in)
+        };
+        let others: BTreeSet<&str> = self
+            .restored
+            .iter()
+            .filter(is_personal)
+            .map(RestoredValue::stand_in)
+            .collect();
         pairs
-            .filter(|(_, token)| is_name_token(token))
+            .filter(|(_, token)| is_name_token(token) || others.contains(token))
             .for_each(|(field, token)| self.check_kept(field, token));
     }
 
@@ -189,6 +203,9 @@ impl<'a> FieldChecker<'a> {
                 .is_none_or(|name| name.as_text() == Some("Parameters"));
         self.found.replaces_shown_record |= replaces_shown_resource(&document);
         self.check_replacements(path, &document);
+        if let Value::Object(members) = &document {
+            self.notes.note_selected_records(members, &mut self.found.notes);
+        }
         self.check_member(field, &document, false);
         if let Some(field) = self
             .kept_field_among_values(&document)
@@ -202,23 +219,6 @@ impl<'a> FieldChecker<'a> {
             let mut elements = resources.flat_map(|resource| self.tokenizer.kept_elements(resource));
             let element = elements.find(|(_, text)| self.has_stand_in(text));
             self.found.kept_field = self.found.kept_field.take().or(element.map(|(name, _)| name));
-        }
-    }
-
-    /// Notes whether a `document` that is sent to `path` replaces anything that the program has seen only in part.
-    fn check_replacements(&mut self, path: &str, document: &Value) {
-        let rules = self.tokenizer.rules();
-        self.found.has_unlisted_replacement |= has_record(document, &|request| is_unlisted_put(request, rules));
-        self.found.may_update |= has_record(document, &is_update);
-        // Unlike a PATCH, a POST or a tool does not say that it merges.
-        self.found.has_whole_record |= has_record(document, &replaces_without_address)
-            || !self.found.is_certain_write
-                && (has_record(document, &is_revision)
-                    || self.found.may_update && has_record(document, &is_shown_resource));
-        if self.found.may_update
-            && let Some(name) = find_incomplete(path, document, self.tokenizer)
-        {
-            self.found.incomplete_member = Some(name.to_owned());
         }
     }
 
@@ -294,6 +294,9 @@ impl<'a> FieldChecker<'a> {
             Value::Array(items) => {
                 if items.first().and_then(Value::as_text).is_some_and(is_write_command) {
                     self.note_kept_among(items.iter().filter_map(Value::as_text).flat_map(names_in));
+                }
+                if let Some(day) = date_in_items(items).filter(|_| !self.is_in_read && !self.may_be_search) {
+                    self.found.dates.add_possible_day(day);
                 }
                 // rqlite has the values of a statement after it.
                 if let [first, values @ ..] = &**items
@@ -582,6 +585,7 @@ impl<'a> FieldChecker<'a> {
         let pairs = assignments(text).filter(|_| stored.is_none());
         if has_values && pairs.is_some() {
             self.found.notes.extend_reach(reach_of_mutation(text));
+            self.found.has_inline_resource |= self.tokenizer.rules().writes_fhir() && has_inline_resource(text);
         }
         if has_values && stored.is_none() {
             self.check_script(field, text, pairs.is_some());
@@ -690,13 +694,12 @@ impl<'a> FieldChecker<'a> {
 
     fn is_kept(&self, field: &str) -> bool {
         let rules = self.tokenizer.rules();
-        let is_new_value =
-            |stem: &&str| stem.starts_with(|sign: char| !sign.is_lowercase()) && !rules.have_rule_for(field);
         let field = without_form_prefix(field)
             .filter(|_| !rules.have_rule_for(field))
             .unwrap_or(field);
-        // `new_status` goes to `status`.
-        let field = field.strip_prefix("new").filter(is_new_value).unwrap_or(field);
+        let field = without_verb(field)
+            .filter(|_| !rules.have_rule_for(field))
+            .unwrap_or(field);
         !SEARCH_FIELDS.contains(&field) && (rules.keep_wherever_ruled(field) || field == "code" && rules.is_fhir)
     }
 

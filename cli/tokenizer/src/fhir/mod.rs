@@ -1,12 +1,15 @@
 //! What the rules know about FHIR R4: its types, its references, and how a resource stays valid and keeps its meaning.
 
 mod definitions;
+mod kept_values;
 mod planning;
 mod references;
 
 use std::sync::LazyLock;
 
 pub(crate) use definitions::{Definition, Element};
+pub(crate) use kept_values::may_have_id_in_url;
+pub(crate) use kept_values::shown_part;
 pub(crate) use planning::{
     FhirPlace, Mask, imitates_resource, is_conditional_patch, is_not_applicable, new_patient_in,
 };

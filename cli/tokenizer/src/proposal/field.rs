@@ -13,6 +13,7 @@ use crate::known_person::is_code_or_date;
 use crate::numbers::digits_of;
 use crate::ordinary_words::is_answer;
 use crate::person_fields::{is_named_id, key_of_reference};
+use crate::person_ids::usual_spelling;
 use crate::rules::{FieldPath, Kind, Rule, Rules, normalize};
 
 impl SampleField {
@@ -100,6 +101,20 @@ impl SampleField {
     pub fn has_names(&self) -> bool {
         let is_word = |word: &&str| word.contains(char::is_alphabetic) && !word.contains(char::is_numeric);
         self.mostly(|value| value.split([' ', ',', '^']).filter(is_word).nth(1).is_some())
+    }
+
+    /// Returns whether this field has only numbers and the `other` one has none, or the reverse. A link can have a number.
+    pub fn has_other_form_than(&self, other: &Self) -> bool {
+        let has_no_number = |field: &Self| {
+            let mut values = field.values.iter();
+            values.all(|value| {
+                value.contains(char::is_alphabetic)
+                    && usual_spelling(value).is_none_or(|id| id.contains(char::is_alphabetic))
+            })
+        };
+        self.has_values()
+            && other.has_values()
+            && (self.has_only_integers() && has_no_number(other) || other.has_only_integers() && has_no_number(self))
     }
 
     /// Returns whether all values of this field consist of digits.

@@ -287,7 +287,14 @@ impl Sample {
         let is_thing = is_thing
             || path.last().is_some_and(is_named_like_thing)
                 && scalars.iter().all(|(_, name, _)| name == "name" || !is_personal(name));
-        if is_among_people || !is_thing && (!personal.is_empty() || has_only_doubtful) {
+        // JSON:API has a person's fields in `attributes`.
+        let has_grouped_birthday = members.iter().any(|(name, group)| {
+            let is_personal = |(name, _): &(String, Value)| kind_by_name(&normalize(name)) == Some("birthday");
+            let is_id = |(name, _): &(String, Value)| is_named_id(name) || names_person(&normalize(name));
+            name == "attributes"
+                && matches!(group, Value::Object(inner) if inner.iter().any(is_personal) && !inner.iter().any(is_id))
+        });
+        if is_among_people || !is_thing && (!personal.is_empty() || has_only_doubtful || has_grouped_birthday) {
             let is_renamed = |(position, ..): &&(usize, String, &str)| {
                 self.fields
                     .get(*position)
@@ -299,6 +306,7 @@ impl Sample {
         // A test has a name too.
         let has_only_plain_name = matches!(*candidates, [(_, name, _)] if name == "id")
             && !is_among_people
+            && !has_grouped_birthday
             && scalars.iter().all(|(_, name, _)| name == "name" || !is_personal(name));
         if (candidates.is_empty() || has_only_plain_name) && !is_thing && self.foreign_key.is_none() {
             let own_id = scalars.iter().find(|(_, name, _)| name == "id");

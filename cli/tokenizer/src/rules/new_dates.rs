@@ -67,7 +67,7 @@ impl Rules {
             }];
         }
         let named_dates = dates_with_month_names(text).filter_map(|date| WrittenDate::new(date.range.start, date.day));
-        let mut dates: Vec<WrittenDate> = named_dates.collect();
+        let mut dates: Vec<WrittenDate> = named_dates.chain(dates_around_times(text)).collect();
         dates.extend(
             NUMBERS
                 .find_iter(text)
@@ -126,6 +126,17 @@ impl Rules {
         let mut shifts = [Shift::Birthday, Shift::Earlier].into_iter();
         self.writes_fhir() || shifts.any(|shift| self.have_kind(Kind::Date(shift)))
     }
+}
+
+/// Returns the dates such as `Tue Aug 19 10:00:00 2025`, as C and Java write them.
+fn dates_around_times(text: &str) -> impl Iterator<Item = WrittenDate> {
+    static DATE: LazyLock<Regex> = LazyLock::new(|| {
+        crate::compile(r"(?-u)\b([A-Z][a-z]{2}) {1,2}(\d\d?) \d\d:\d\d:\d\d(?: [A-Z+-][A-Z0-9]{2,4})? (\d{4})\b")
+    });
+    DATE.captures_iter(text).filter_map(|parts| {
+        let day = day_of(&format!("{} {} {}", &parts[2], &parts[1], &parts[3]), None)?;
+        WrittenDate::new(parts.get(0)?.start(), day)
+    })
 }
 
 /// Returns the format that an `integer` in a field for dates most likely has.

@@ -1,0 +1,32 @@
+//! Notes the records, lists and objects that a write replaces.
+
+use symbolon_tokenizer::json::Value;
+
+use super::FieldChecker;
+use crate::replaced_members::{
+    find_incomplete, find_incomplete_object, has_record, is_revision, is_shown_resource, is_unlisted_put, is_update,
+    repeats_incomplete_record, replaces_without_address,
+};
+
+impl FieldChecker<'_> {
+    /// Notes whether a `document` that is sent to `path` replaces anything that the program has seen only in part.
+    pub(super) fn check_replacements(&mut self, path: &str, document: &Value) {
+        let rules = self.tokenizer.rules();
+        self.found.has_unlisted_replacement |= has_record(document, &|request| is_unlisted_put(request, rules));
+        self.found.may_update |= has_record(document, &is_update)
+            || has_record(document, &|record| {
+                repeats_incomplete_record(record, |id| self.has_stand_in(id), self.tokenizer)
+            });
+        // Unlike a PATCH, a POST or a tool does not say that it merges.
+        self.found.has_whole_record |= has_record(document, &replaces_without_address)
+            || !self.found.is_certain_write
+                && (has_record(document, &is_revision)
+                    || self.found.may_update && has_record(document, &is_shown_resource));
+        let find_object = || find_incomplete_object(document, self.tokenizer).filter(|_| !self.found.merges_objects);
+        if self.found.may_update
+            && let Some(name) = find_incomplete(path, document, self.tokenizer).or_else(find_object)
+        {
+            self.found.incomplete_member = Some(name.to_owned());
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! Tests that a write in `run --proxy` is checked in each of its forms, against real nodes.
+
+use std::fs;
+
+use serde_json::json;
+
+use crate::on_a_cluster::World;
+use crate::tokenized_apis::after;
+use crate::tokenized_writes::{JSON_HEAD, start_writer};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_number_is_written_only_if_it_turns_back_or_its_field_is_listed() {
+    let world =
+        World::with_rule_set("--key prod/clinic --rule phone=number --rule fax=number --rule contact.digits=number")
+            .await;
+    world.expect_exit(
+        0,
+        r#"(echo 'new_numbers = ["fax"]'; symbolon get data/research/rules --reveal) | symbolon put data/research/rules -"#,
+    );
+    let (api, agent) = start_writer(&world);
+    api.respond(
+        JSON_HEAD,
+        br#"{"id":"7","name":"Smith","dob":"1980-05-15","phone":"1-617-555-0142"}"#,
+    );
+    let record = agent.curl("$clinic/patients/7");
+    let phone = after(&record, r#""phone":""#);
+    api.take_requests();
+    let patch = |field: &str, number: &str| format!(r#"-X PATCH --json '{{"{field}":"{number}"}}' $clinic/patients/7"#);
+    for write in [
+        patch("phone", "(617) 555-0177"),
+        patch("phone", &format!("{phone}, (617) 555-0177")),
+        r#"--json '{"params":{"phone":{"value":"6175550177"}}}' $clinic/rpc"#.to_owned(),
+        r#"--json '{"contact":{"digits":"6175550177"}}' $clinic/patients"#.to_owned(),
+        "-d phone=6175550177 $clinic/patients".to_owned(),
+        r#"--json '{"sql":"UPDATE patients SET phone = 6175550177"}' $clinic/query"#.to_owned(),
+        r#"--json '{"sql":"UPDATE patients SET phone = ?","params":["6175550177"]}' $clinic/query"#.to_owned(),
+    ] {
+        agent.expect(&write, ["403", "new_numbers"]);
+    }
+    agent.expect(&patch("fax", &phone[2..]), ["400", "symbolon"]);
+    assert_eq!(api.take_requests(), "");
+
+    agent.expect(&patch("phone", phone), ["200", "phone"]);
+    assert!(api.take_requests().contains("1-617-555-0142"));
+    agent.expect(
+        r#"--json '{"method":"patients.search","params":{"phone":"6175550177"}}' $clinic/rpc"#,
+        ["200", "phone"],
+    );
+    agent.expect(&patch("fax", "(617) 555-0177"), ["200", "phone"]);
+    agent.expect(
+        r#"--json '{"phone":"6175550177"}' $clinic/patients/search"#,
+        ["200", "phone"],
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_through_a_link_is_checked_by_the_path_behind_it() {
+    let world = World::with_rule_set("--key prod/clinic --rule tags=keep --rule href=link").await;
+    let (api, agent) = start_writer(&world);
+    api.respond(JSON_HEAD, br#"{"id":"7","name":"Smith","href":"/people/7/tags"}"#);
+    let record = agent.curl("$clinic/patients");
+    let [name, link] = ["name", "href"].map(|field| after(&record, &format!(r#""{field}":""#)));
+    agent.expect(
+        &format!(r#"--json '["{name}"]' $clinic{link}"#),
+        ["403", "show unchanged"],
+    );
+    agent.expect(&format!(r#"--json '["new"]' $clinic{link}"#), ["200", "name"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_is_checked_under_other_names_and_forms() {
+    let world = World::with_rule_set("--key prod/clinic --rule id=person --rule patient_id=person --rule tags=keep --rule email=id --rule note=text --rule visit_id=id --rule admitted=date").await;
+    let (api, agent) = start_writer(&world);
+    let patients = json!([
+        {"id": "7", "name": "Smith", "email": "a@example.org", "admitted": "2026-03-01", "drugs": [{"tags": "a", "hidden": 1}]},
+        {"id": "8", "name": "Jones", "dob": "1980-05-15", "visit_id": "502"},
+    ]);
+    api.respond(JSON_HEAD, patients.to_string().as_bytes());
+    let shown = agent.curl("$clinic/patients");
+    let [id, name, email, day, visit] =
+        ["id", "name", "email", "admitted", "visit_id"].map(|field| after(&shown, &format!(r#""{field}":""#)));
+    let parts: Vec<u16> = day.split('-').map(|part| part.parse().unwrap()).collect();
+    api.take_requests();
+    for (path, body, reason) in [
+        (format!("patients/{id}"), json!({"add_tags": [name]}), "show unchanged"),
+        (format!("patients/{id}/tags/{email}"), json!({}), "show unchanged"),
+        (
+            format!("comments?visit_id={visit}"),
+            json!({"patient_id": id, "note": name}),
+            "another's note",
+        ),
+        (
+            "comments".to_owned(),
+            json!({"visit": visit, "patient_id": id, "note": name}),
+            "another's note",
+        ),
+        (
+            "api?action=save".to_owned(),
+            json!({"id": id, "drugs": []}),
+            "may_replace",
+        ),
+        (format!("patients/{id}"), json!({"next": parts}), "was moved"),
+        (
+            format!("patients/{id}"),
+            json!({"next": day.replace('-', "") + "1000"}),
+            "was moved",
+        ),
+        (
+            format!("patients/{id}"),
+            json!({"next": "Tue Aug 19 10:00:00 2025"}),
+            "new_dates",
+        ),
+    ] {
+        fs::write(world.path("body.json"), body.to_string()).unwrap();
+        agent.expect(&format!("--json @body.json $clinic/{path}"), ["403", reason]);
+    }
+    assert_eq!(api.take_requests(), "");
+}

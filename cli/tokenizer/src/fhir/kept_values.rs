@@ -1,0 +1,88 @@
+//! Finds the numbers, codes and URLs that FHIR's rules would keep, although they have a patient's id or date.
+
+use std::sync::Arc;
+
+use crate::dates::find_iso_dates;
+use crate::document::Field;
+use crate::json::Scalar;
+use crate::keys::Person;
+use crate::rules::Kind;
+use crate::stand_ins::{COUNTER_DIGITS_MAX, StandInWriter};
+
+/// The length from which no published URL has anybody's id by chance.
+const DISTINCTIVE_BYTES_MIN: usize = 9;
+
+impl StandInWriter<'_> {
+    /// Returns whether `field` has a long id or a phone number of `person`: as a JSON number, as in a form's answer, or in a
+    /// hospital's own code.
+    pub(crate) fn is_known_number(&self, field: &Field, person: &Person) -> bool {
+        let value = field.value.canonical();
+        let may_have_value = match field.value {
+            Scalar::Literal(_) => value.bytes().all(|byte| byte.is_ascii_digit()),
+            Scalar::Text(_) => is_long_local_code(field),
+        };
+        // The tag of an import can be its day, which would reveal the shift.
+        is_long_local_code(field) && find_iso_dates(value).next().is_some()
+            || may_have_value && value.len() >= COUNTER_DIGITS_MAX && self.has_known_value(value, person)
+    }
+
+    /// Returns whether `text` has an id, a number or two words of a name of `person`.
+    pub(crate) fn has_known_value(&self, text: &str, person: &Person) -> bool {
+        let known_values = &self.tokenizer.known_values;
+        !known_values
+            .find_for_person(person.token(), text, Kind::Term)
+            .is_empty()
+    }
+
+    /// Returns whether `field` has such a code, and the numbers of `person` may have been forgotten.
+    pub(crate) fn may_be_forgotten_number(&self, field: &Field, person: &Person) -> bool {
+        let known_values = &self.tokenizer.known_values;
+        known_values.has_forgotten() && is_long_local_code(field) && !known_values.has_name(person.token())
+    }
+
+    /// Returns whether the path of `url` has a known value of `person`, or without one, a long value of anybody.
+    pub(crate) fn has_id_in_url(&mut self, url: &str, person: Option<&Arc<Person>>) -> bool {
+        if !(url.contains("://") || url.starts_with("urn:")) || !may_have_id_in_url(url) {
+            return false;
+        }
+        let known_values = &mut self.tokenizer.known_values;
+        match person {
+            Some(person) => self.has_known_value(url, person),
+            // If the values are too many to be searched, any of them may be in it.
+            None => {
+                known_values.prepare_for_anyone().is_err()
+                    || known_values.find_for_anyone(url).iter().any(|found| {
+                        found.range.len() >= DISTINCTIVE_BYTES_MIN
+                            && url[found.range.clone()].contains(char::is_numeric)
+                            && !url[found.range.clone()].contains('/')
+                    })
+            }
+        }
+    }
+}
+
+/// Returns whether `field` has a hospital's own code that could be a record number, an email address or the name of a file.
+fn is_long_local_code(field: &Field) -> bool {
+    let value = field.value.canonical();
+    field.has_local_code
+        && field.rule.field == "code"
+        && value.len() >= COUNTER_DIGITS_MAX
+        && value.contains(|sign: char| sign.is_numeric() || "@_. ".contains(sign))
+}
+
+/// Returns whether a URL has a query, or a part with a digit that may be an id. An OID has none, and neither has HL7.
+pub(crate) fn may_have_id_in_url(url: &str) -> bool {
+    let (host, path) = url
+        .split_once("://")
+        .map_or(("", url), |(_, rest)| rest.split_once('/').unwrap_or((rest, "")));
+    let is_oid = |part: &str| part.contains('.') && !part.contains(char::is_alphabetic);
+    let may_be_id = |part: &str| part.len() > "v4.0".len() && part.contains(char::is_numeric) && !is_oid(part);
+    url.contains('?') || !host.ends_with("hl7.org") && path.split(['/', ':', '|']).any(may_be_id)
+}
+
+/// Returns what a field of this `kind` shows of `url`. The query of a canonical one gets a token.
+pub(crate) fn shown_part(url: &str, kind: Kind) -> &str {
+    url.split_once('?')
+        .filter(|_| kind == Kind::Canonical)
+        .map_or(url, |(address, _)| address)
+}
