@@ -109,3 +109,17 @@ async fn a_list_that_was_not_shown_whole_is_neither_replaced_nor_changed_by_posi
         agent.expect("-X PATCH --json @body.json $clinic/wards/3", expected);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_name_of_an_account_lets_no_note_of_a_patient_pass() {
+    let world = World::with_rule_set(
+        "--key prod/clinic --rule patient_id=person --rule last_name=name --rule note=text --rule code=keep",
+    )
+    .await;
+    let (api, agent) = start_writer(&world);
+    api.respond(JSON_HEAD, br#"[{"id":7,"last_name":"House"}]"#);
+    agent.expect("$clinic/users", ["200", "last_name"]);
+    api.respond(JSON_HEAD, br#"[{"patient_id":7,"code":"I10","note":"Leclerc came"}]"#);
+    let visits = agent.curl("$clinic/visits");
+    assert!(visits.contains("I10") && !visits.contains("Leclerc"), "{visits}");
+}

@@ -115,4 +115,8 @@ async fn a_write_is_checked_under_other_names_and_forms() {
         agent.expect(&format!("--json @body.json $clinic/{path}"), ["403", reason]);
     }
     assert_eq!(api.take_requests(), "");
+    fs::write(world.path("body.json"), json!({"id": id, "drugs": ["a"]}).to_string()).unwrap();
+    for path in ["patients/search", "patients/addDrugs"] {
+        agent.expect(&format!("--json @body.json $clinic/{path}"), ["200", "drugs"]);
+    }
 }

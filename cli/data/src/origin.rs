@@ -134,7 +134,9 @@ impl Origin {
             || ids.iter().any(|id| id == OTHER_PEOPLE) && self.evidence(subject, true).is_some();
         let has_relatives = tokenizer.keys().version() == KeyVersion::Two
             && asks_for_relatives(subject, !ids.is_empty(), tokenizer.rules());
-        if has_relatives || self.row_ids.as_ref().is_some_and(RowIds::have_other_names) {
+        // An account may be a clerk's with a patient's id, or that of the patient in a portal.
+        let may_have_staff = asks_for_accounts(without_last_id(subject), tokenizer.rules()) && !document.has_birthday();
+        if has_relatives || may_have_staff || self.row_ids.as_ref().is_some_and(RowIds::have_other_names) {
             document.distrust_names();
         }
         document.note_subject(subject);
@@ -217,9 +219,6 @@ impl Origin {
             (_, None | Some(Evidence::Weak))
                 if has_only_staff(without_last_id(&subject)) || !ids.is_empty() && ends_with_staff(&subject) =>
             {
-                Some((String::new(), Evidence::Staff))
-            }
-            ([], None | Some(Evidence::Weak)) if asks_for_accounts(without_last_id(&subject), tokenizer.rules()) => {
                 Some((String::new(), Evidence::Staff))
             }
             ([], None) if !is_summary(&subject) => Some((String::new(), Evidence::ListOfPeople)),
@@ -400,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn an_account_is_no_patient() {
+    fn a_path_can_ask_for_accounts() {
         let rules = Rules::parse("[fields]\nid = 'person'\npatient_id = 'person'").unwrap();
         assert_eq!(
             ["/v1/users", "/me", "list_employees"].map(|path| asks_for_accounts(path, &rules)),

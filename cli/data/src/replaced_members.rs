@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use http::Method;
-use regex::{Captures, Regex};
+use regex::Regex;
 use symbolon_proxy::rules::AllowRule;
 use symbolon_tokenizer::field_names::precedes_person;
 use symbolon_tokenizer::json::Value;
@@ -137,10 +137,22 @@ pub(crate) fn find_incomplete<'r>(path: &'r str, body: &'r Value, tokenizer: &To
         .or_else(|| find_incomplete_list_in_mutation(body.member("query")?.as_text()?, tokenizer))
 }
 
-/// Returns the name of an object that was not shown whole, if `body` has a new one. Some APIs merge it, and others replace it.
-pub(crate) fn find_incomplete_object<'v>(body: &'v Value, tokenizer: &Tokenizer) -> Option<&'v str> {
+/// Returns the name of an object that was not shown whole, if the `body` for `path` has a new one. Some APIs merge it, and
+/// others replace it.
+pub(crate) fn find_incomplete_object<'v>(path: &str, body: &'v Value, tokenizer: &Tokenizer) -> Option<&'v str> {
+    const ADDING_OPERATORS: [&str; 4] = ["$addToSet", "$push", "_append", "_prepend"];
+    let is_merge_patch = |headers: &Value| headers.to_json().contains("merge-patch+json");
     let members = match body {
-        Value::Array(items) => return items.iter().find_map(|item| find_incomplete_object(item, tokenizer)),
+        Value::Array(items) => {
+            return items
+                .iter()
+                .find_map(|item| find_incomplete_object(path, item, tokenizer));
+        }
+        _ if body.member("op").and_then(Value::as_text) == Some("add")
+            || body.member("headers").is_some_and(is_merge_patch) =>
+        {
+            return None;
+        }
         Value::Object(members) => members,
         _ => return None,
     };
@@ -148,10 +160,14 @@ pub(crate) fn find_incomplete_object<'v>(body: &'v Value, tokenizer: &Tokenizer)
         name.starts_with(['$', '_']) || ["connect", "create", "update"].contains(&&**name)
     };
     // Rails wraps the fields of a record in its type, and JSON:API in `attributes`.
-    let has_fields_of_record = |name: &str| precedes_person(name) || has_things(name) || FIELD_GROUPS.contains(&name);
+    let has_fields_of_record = |name: &str| {
+        precedes_person(name)
+            || FIELD_GROUPS.contains(&name)
+            || has_things(name) && (path.is_empty() || path.contains(name))
+    };
     let mut stored_members = members
         .iter()
-        .filter(|(name, _)| !has_conditions(name) && !["_append", "_prepend", "$push"].contains(&&**name));
+        .filter(|(name, _)| !has_conditions(name) && !ADDING_OPERATORS.contains(&&**name));
     stored_members.find_map(|(name, value)| match value {
         Value::Object(inner)
             if !inner.iter().all(is_operator)
@@ -160,7 +176,7 @@ pub(crate) fn find_incomplete_object<'v>(body: &'v Value, tokenizer: &Tokenizer)
         {
             Some(&**name)
         }
-        _ => find_incomplete_object(value, tokenizer),
+        _ => find_incomplete_object(path, value, tokenizer),
     })
 }
 
@@ -255,7 +271,7 @@ pub(crate) fn is_update(object: &Value) -> bool {
         .member("params")
         .and(object.member("method"))
         .and_then(Value::as_text);
-    procedure.is_some_and(|name| field_words(name).iter().any(|word| UPDATING_WORDS.contains(&&**word)))
+    procedure.is_some_and(|name| is_updating_name(name.rsplit(['.', '/']).next().unwrap_or(name)))
         || has_method(object, &["PATCH", "MERGE"])
         || object
             .member("query")
@@ -263,19 +279,25 @@ pub(crate) fn is_update(object: &Value) -> bool {
             .is_some_and(is_updating_mutation)
 }
 
+/// Returns whether the `name` of a procedure says that it changes a record. `createOrderSet` and `visit_set` do not.
+fn is_updating_name(name: &str) -> bool {
+    let (words, creates) = (field_words(name), is_creating_name(name));
+    let is_noun =
+        |position: usize, word: &str| word == "set" && position > 0 && (creates || position + 1 == words.len());
+    let mut words = words.iter().enumerate();
+    words.any(|(position, word)| UPDATING_WORDS.contains(&&**word) && !is_noun(position, word))
+}
+
+/// Returns whether a `name` such as `addDrugs` says that its request leaves the existing values alone.
+pub(crate) fn is_creating_name(name: &str) -> bool {
+    field_words(name)
+        .first()
+        .is_some_and(|word| CREATING_WORDS.contains(&&**word))
+}
+
 fn is_updating_mutation(text: &str) -> bool {
     static FIELD: LazyLock<Regex> = LazyLock::new(|| compile(r"(?-u)(\w{1,128})\s*\("));
-    // `createOrderSet` and `visit_set` change nothing.
-    let is_updating = |field: Captures<'_>| {
-        let words = field_words(&field[1]);
-        let is_among = |word: &String, verbs: &[&str]| verbs.contains(&&**word);
-        let creates = words.first().is_some_and(|word| is_among(word, &CREATING_WORDS));
-        let is_noun =
-            |position: usize, word: &str| word == "set" && position > 0 && (creates || position + 1 == words.len());
-        let mut words = words.iter().enumerate();
-        words.any(|(position, word)| is_among(word, &UPDATING_WORDS) && !is_noun(position, word))
-    };
-    text.contains("mutation") && FIELD.captures_iter(text).any(is_updating)
+    text.contains("mutation") && FIELD.captures_iter(text).any(|field| is_updating_name(&field[1]))
 }
 
 /// Returns a list that was not shown whole, if the `text` of such a mutation writes it out, as in `drugs: []`.

@@ -247,7 +247,7 @@ impl Session {
             {
                 return Err(usage(format!(
                     "this run has shown '{0}' without some of its values, so this write could delete those or change another item; \
-                     add or change single values with a JSON Patch or a JSON Merge Patch, or if that is safe, the user can add may_replace = [\"{0}\"] at the \
+                     add or change single values, as with a JSON Merge Patch, or if the write is safe, the user can add may_replace = [\"{0}\"] at the \
                      top of the rules of {1}",
                     printable(name),
                     self.rule_set()

@@ -254,6 +254,20 @@ fn label_at_end_of(text: &str) -> Option<&str> {
         .then_some(label)
 }
 
+/// Returns whether `body` is a call of JSON-RPC whose method only finds records, and its `path` names none itself.
+pub(crate) fn is_searching_call(path: &str, body: &Value) -> bool {
+    let Value::Object(members) = body else { return false };
+    let procedure = body
+        .member("params")
+        .and(body.member("method"))
+        .and_then(Value::as_text);
+    procedure.is_some_and(|name| only_finds_records(&name.replace('.', "/")))
+        && members
+            .iter()
+            .all(|(name, _)| ["id", "jsonrpc", "method", "params"].contains(&&**name))
+        && !path.split('/').any(|name| has_things(name) || is_word_for_person(name))
+}
+
 /// Returns whether a POST to a path such as `/visits/list` or `/visit/findMany` changes nothing.
 pub(crate) fn only_finds_records(path: &str) -> bool {
     let mut segments = path.trim_end_matches('/').rsplit('/');

@@ -106,6 +106,13 @@ impl Document {
         !self.fields.is_empty()
     }
 
+    /// Returns whether the document has anybody's birthday.
+    pub fn has_birthday(&self) -> bool {
+        self.fields
+            .iter()
+            .any(|field| field.kind == Kind::Date(Shift::Birthday))
+    }
+
     /// Makes the document need the keys of the people whom its request has named, because a response can lack their ids.
     /// If it has records, it needs only those of these people that it has a record of. But all are needed for what could be
     /// theirs: values outside their records, unless those are other people's own, and the request is not one that `asks_for_things`.

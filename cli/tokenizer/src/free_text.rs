@@ -478,7 +478,7 @@ impl StandInWriter<'_> {
                     if kind == Kind::Text
                         && !is_joined
                         && !touches_word(text, &range)
-                        && !is_end_of_period(text, &range) =>
+                        && !(version == KeyVersion::Two && is_end_of_period(text, &range)) =>
                 {
                     Replacement::StandIn(date.into())
                 }

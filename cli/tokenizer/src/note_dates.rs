@@ -24,9 +24,6 @@ const CONNECTIVE: &str = " ?(?:[-–—/&]|to|and|or|through|thru|until|till|bis
 const WORDS_BEFORE_DAY: &str = "after and appointment before between born by date due from of on or seen since the through till to until \
                                 visit mon tue wed thu fri sat sun";
 
-/// The common words that end like a plural, but follow no quantity.
-const WORDS_WITH_S: [&str; 8] = ["as", "has", "his", "is", "shows", "states", "this", "was"];
-
 /// A date in a note.
 pub(crate) struct NoteDate {
     pub(crate) range: Range<usize>,
@@ -73,7 +70,7 @@ impl NamedDate {
         let is_year = YEARS.contains(&self.day.year())
             && !starts_with_unit(after)
             && !["g", "hours", "hrs"].contains(&next_word)
-            && !(date.ends_with("2000") && next_word.ends_with('s') && !WORDS_WITH_S.contains(&next_word));
+            && !(date.ends_with("2000") && is_counted(next_word));
         let without_year = date.trim_end_matches(|sign: char| sign.is_ascii_digit());
         let length = match !is_year && without_year.ends_with(char::is_whitespace) {
             true => without_year.trim_end().trim_end_matches(',').len(),
@@ -169,10 +166,19 @@ pub(crate) fn dates_with_month_names(text: &str) -> impl Iterator<Item = NamedDa
         .flat_map(move |order| order.captures_iter(text).filter_map(read))
 }
 
-/// Returns whether `date` is like "dec 5 2000 units", where the month is short for "decreased".
+/// Returns whether `word` usually follows a quantity, although it is no abbreviated unit.
+fn is_counted(word: &str) -> bool {
+    const WORDS: &str =
+        "calories cals capsules ccs cells copies doses drops mgs mls pills platelets steps tablets tabs times";
+    ["grams", "liters", "litres"].iter().any(|end| word.ends_with(end)) || WORDS.split(' ').any(|other| other == word)
+}
+
+/// Returns whether `date` is like "dec 5 2000 units" or "may 2 1000 mg", where the month is a verb and the year a dose.
 fn is_change_of_dose(text: &str, date: &NamedDate) -> bool {
     let written = &text[date.range.clone()];
-    written.starts_with("dec ") && written.ends_with("00") && starts_with_unit(&text[date.range.end..])
+    let has_dose = !(1900..2100).contains(&date.day.year())
+        || written.ends_with("00") && starts_with_unit(&text[date.range.end..]);
+    (written.starts_with("dec ") || written.starts_with("may ")) && has_dose
 }
 
 /// Returns the periods such as `March 14-18, 2026`.
@@ -244,10 +250,11 @@ pub(crate) fn is_end_of_period(text: &str, range: &Range<usize>) -> bool {
     static SIDES: LazyLock<[Regex; 2]> = LazyLock::new(|| {
         let (word, number) = (" (?:to|through|thru|until|till|bis) (?:the )?", "[0-3]?[0-9]");
         let named_day = format!(r"{MONTH}\.? {number}(?:st|nd|rd|th)?|{number}(?:st|nd|rd|th)?(?: of)? {MONTH}");
-        let day = format!("{named_day}|{number}(?:st|nd|rd|th)|[01][0-9]-[0-3][0-9]|{number}/{number}");
+        // Before a noun, these are a dose or a floor.
+        let bare_day = format!("{number}(?:st|nd|rd|th)|[01][0-9]-[0-3][0-9]|{number}/{number}");
         [
-            format!("(?i)(?:^|[ (])(?:(?:{day}){word}|(?:{named_day}) ?[-–] ?)$"),
-            format!("(?i)^(?:{word}(?:{day})| ?[-–] ?(?:{named_day}))(?-u:\\b)(?<year>[-/, ]+[0-9]{{4}})?"),
+            format!("(?i)(?:(?:^|[ (])(?:{named_day})(?:{word}| ?[-–] ?)|from (?:the )?(?:{bare_day}){word})$"),
+            format!(r"(?i)^(?:(?:{word}| ?[-–] ?)(?:{named_day})(?-u:\b)(?<year>[-/, ]+[0-9]{{4}})?|{word}(?:{bare_day})(?:[;)\n]|[.,]\s|\.?$))"),
         ]
         .map(|pattern| crate::compile(&pattern))
     });

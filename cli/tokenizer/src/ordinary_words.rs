@@ -151,8 +151,8 @@ pub(crate) fn is_placeholder(value: &str, is_name: bool) -> bool {
 
 /// Returns whether a field for a contact's name has a `value` like "Unable To Obtain", "Lives Alone" or "No Family".
 pub(crate) fn is_remark(value: &str) -> bool {
-    const WORDS: &str = "adult alone as asked at away brother chart declined divorced friend in law lives married neighbor \
-                         neighbour never obtain obtained passed pay per same see separated single son the this time unable widowed with";
+    const WORDS: &str = "adult alone as asked at away brother chart declined divorced family friend in law lives married neighbor \
+                         neighbour never obtain obtained one passed pay per same see separated single son sure the this time unable widowed with";
     let value = value.to_lowercase();
     let is_ordinary = |word: &&str| {
         [&PLACEHOLDERS[..], &PLACEHOLDER_WORDS, &RELATIONSHIPS, &STATES]
@@ -160,10 +160,11 @@ pub(crate) fn is_remark(value: &str) -> bool {
             .any(|list| list.contains(word))
             || WORDS.split(' ').any(|other| other == *word)
     };
-    let is_denial = ["never ", "no ", "none ", "not "]
+    let is_sentence = ["lives ", "unable ", "unknown "]
         .iter()
         .any(|start| value.starts_with(start));
-    words(&value).nth(1).is_some() && words(&value).all(|word| is_ordinary(&word)) || is_denial
+    words(&value).nth(1).is_some() && words(&value).all(|word| is_ordinary(&word))
+        || is_sentence && !value.contains(" with ")
 }
 
 /// Returns whether a folded `value` is like "baby girl" or "nursing home".

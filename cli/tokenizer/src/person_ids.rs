@@ -244,8 +244,13 @@ pub(crate) fn has_name_and_id(text: &str) -> bool {
     const LABELS: [&str; 9] = [
         "arm", "case", "center", "centre", "mrn", "nhs", "site", "study", "subject",
     ];
-    let is_name = |(word, _): (&str, &str)| LABELS.iter().all(|label| !label.eq_ignore_ascii_case(word));
-    text.split_once(' ').is_some_and(is_name) && LABEL.is_match(text)
+    let is_label = |word: &str| {
+        word.len() == 1
+            || word.contains(char::is_numeric)
+            || LABELS.iter().any(|label| label.eq_ignore_ascii_case(word))
+    };
+    // `Site A - 101` is one id.
+    text.contains(' ') && (text.contains(['(', '[']) || !text.split(' ').all(is_label)) && LABEL.is_match(text)
 }
 
 fn is_single_link(text: &str) -> bool {

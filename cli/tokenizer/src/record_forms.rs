@@ -164,9 +164,7 @@ enum PersonSign {
     Contact,
     /// It has a `full_name`, as a drug or a repository can too.
     FullName,
-    /// It has that, and an address or a number.
-    FullContact,
-    /// It has a birthday or a surname, or it is in a list of people.
+    /// It has a birthday, a surname or a `full_name` with an address, or it is in a list of people.
     Certain,
 }
 
@@ -195,15 +193,17 @@ impl SampledForms {
             PersonSign::Excluded
         } else if fields.iter().any(identifies_person) || is_word_for_person(parent) && !has_other_owner(parent) {
             PersonSign::Certain
+        } else if has_full_name {
+            if fields.iter().any(is_contact) {
+                PersonSign::Certain
+            } else {
+                PersonSign::FullName
+            }
         } else if members
             .iter()
             .any(|(name, _)| names_person(&normalize(name)) || key_of_reference(name).is_some())
         {
             PersonSign::Excluded
-        } else if has_full_name && fields.iter().any(is_contact) {
-            PersonSign::FullContact
-        } else if has_full_name {
-            PersonSign::FullName
         } else if has_name && fields.iter().any(is_contact) {
             PersonSign::Contact
         } else if has_name {

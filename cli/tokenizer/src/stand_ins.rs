@@ -11,7 +11,7 @@ use crate::document::{Field, MemberName, MentionedPatients, Part};
 use crate::envelopes::{
     is_cursor, is_type_of_other_range, signals_error, with_fitting_wrapper, withheld_answer, withheld_error,
 };
-use crate::fhir::{Definition, Reference, VERSION_ELEMENTS, may_have_id_in_url, rewrite_query, shown_part};
+use crate::fhir::{Definition, Reference, VERSION_ELEMENTS, may_have_id_in_url, rewrite_query};
 use crate::field_names::is_foreign_key;
 use crate::field_words::field_words;
 use crate::free_text::KEPT_DIGITS_MAX;
@@ -404,9 +404,7 @@ impl<'a> StandInWriter<'a> {
             Kind::Keep if field.is_fhir && person.is_some_and(|person| self.is_known_number(field, person)) => {
                 return Err(NoticeKind::KnownNumber);
             }
-            kind @ (Kind::Keep | Kind::Canonical)
-                if field.is_fhir && self.has_id_in_url(shown_part(value, kind), person) =>
-            {
+            Kind::Keep | Kind::Canonical if field.is_fhir && self.has_id_in_url(field, person) => {
                 return Err(NoticeKind::KnownNumber);
             }
             Kind::Keep if person.is_some_and(|person| self.may_be_forgotten_number(field, person)) => {

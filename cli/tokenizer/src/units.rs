@@ -19,10 +19,16 @@ pub(crate) fn starts_with_unit(text: &str) -> bool {
 /// Returns whether the word at `range` is the unit in `5 ng` or `ng/mL`, although Ng is a surname too.
 pub(crate) fn is_unit(text: &str, range: &Range<usize>) -> bool {
     let (before, word, after) = (&text[..range.start], &text[range.clone()], &text[range.end..]);
+    let is_denominator = |rest: &str| {
+        let next_word = rest
+            .split(|sign: char| !sign.is_alphabetic())
+            .next()
+            .unwrap_or_default();
+        starts_with_unit(rest.trim_start_matches(char::is_numeric))
+            || ["L", "d", "day", "g", "h", "hr", "l", "min"].contains(&next_word)
+    };
     let has_quantity = before.strip_suffix(' ').unwrap_or(before).ends_with(char::is_numeric)
-        || after.strip_prefix('/').is_some_and(|rest| {
-            starts_with_unit(rest) || rest.starts_with(['L', 'g']) && !rest[1..].starts_with(char::is_alphabetic)
-        });
+        || after.strip_prefix('/').is_some_and(is_denominator);
     has_quantity && word.chars().all(char::is_alphabetic) && starts_with_unit(word)
 }
 

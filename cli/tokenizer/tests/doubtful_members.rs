@@ -223,6 +223,7 @@ fn a_record_whose_id_has_a_name_beside_it_is_left_out() {
         ("3 - Eve Stone", false),
         ("Eve B Stone #3", false),
         ("Stone (3)", false),
+        ("Subject (3)", false),
         ("Site 3", true),
         ("Site A - 101", true),
     ] {

@@ -246,6 +246,7 @@ fn a_revealed_file_keeps_its_format_and_a_damaged_token_stays() {
             "{\"id\":123456789012345,\"name\":\"#\"}",
             r#"{"id":12345,"name":"Ö, \"A\""}"#,
         ),
+        ("TKN-vmdinaeltzj6-...", "TKN-vmdinaeltzj6-..."),
         ("name\r\n#\r\n", "name\r\n\"Ö, \"\"A\"\"\"\r\n"),
         ("Hello\nDear #\n", "Hello\nDear Ö, \"A\"\n"),
     ] {

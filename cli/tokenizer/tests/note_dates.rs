@@ -77,6 +77,11 @@ fn a_date_in_a_note_moves_in_any_usual_format_or_is_removed() {
             "born dec 5 1955; May 2 2000 mls",
             "born [removed] 1955; [removed] 2000 mls",
         ),
+        (
+            "",
+            "reduced on 2026-03-04 to 1/2 tablet",
+            "reduced on DAY to 1/2 tablet",
+        ),
         ("", "May 1-2 2000 mg", "[removed] 2000 mg"),
         (
             "",

@@ -216,6 +216,7 @@ fn a_remark_in_place_of_a_contact_leaves_its_words_in_notes() {
         ("guarantor_name", "Self Pay"),
         ("spouse", "Passed Away"),
         ("next_of_kin", "No Family"),
+        ("next_of_kin", "Unable To Reach"),
         ("emergency_contact", "Lives Alone"),
     ] {
         let record = json!({"id": 7, "name": "Ann Lee", field: remark, "note": note});
@@ -253,6 +254,10 @@ fn a_note_keeps_a_unit_and_loses_an_abbreviated_street_and_the_date_in_a_file_na
         (
             "from 2026-03-14 to 03-18; March 14 to 2026-03-18",
             "from [removed] to 03-18; March 14 to [removed]",
+        ),
+        (
+            "heparin dec 2 1250 units, in ng/day",
+            "heparin dec 2 1250 units, in ng/day",
         ),
         ("in /home/ng/scans", "in /home/_/scans"),
         (

@@ -167,7 +167,7 @@ pub(crate) fn in_form(form: &str, path: &str, rules: &Rules, ids: &mut Vec<Strin
         add_all(named, is_widened || is_embedded, ids);
     }
     if !ids.is_empty() && parameters().any(|(name, value)| is_widening_setting(&name, &value))
-        || ids.len() > earlier_count && has_widening_operator(path)
+        || ids.len() > earlier_count && has_widening_operator(path, rules)
     {
         add(OTHER_PEOPLE, ids);
     }
@@ -182,7 +182,7 @@ pub(crate) fn in_form(form: &str, path: &str, rules: &Rules, ids: &mut Vec<Strin
 }
 
 /// Returns whether the end of a `path` says how its parameters are compared, as `findByPatientIdNot` and `exclude` do.
-fn has_widening_operator(path: &str) -> bool {
+fn has_widening_operator(path: &str, rules: &Rules) -> bool {
     const OTHER_WORDS: [&str; 8] = [
         "containing",
         "ending",
@@ -201,7 +201,10 @@ fn has_widening_operator(path: &str) -> bool {
     };
     // In `findByPatientIdAndStatusNot`, the operator belongs to another field.
     let is_about_person = |clause: &[String]| {
-        clause.len() == words.len() || clause.iter().any(|word| word == "or" || precedes_person(word))
+        clause.len() == words.len()
+            || clause.windows(2).any(|pair| rules.name_person(&pair.concat()))
+            || clause.iter().any(|word| word != "id" && rules.name_person(word))
+            || clause.iter().any(|word| word == "or" || precedes_person(word))
     };
     words
         .split(|word| word == "and")

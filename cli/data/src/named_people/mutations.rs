@@ -12,9 +12,11 @@ const CONDITIONS: [&str; 3] = ["where", "filter", "pk_columns"];
 /// The members that only say how their parent gets its value.
 pub(crate) const ASSIGNING_OPERATORS: [&str; 5] = ["set", "add", "append", "push", "each"];
 
-/// Returns whether `statement` is such a write.
+/// Returns whether `statement` is such a write, and stores a value.
 pub fn is_mutation(statement: &str) -> bool {
-    written_values(statement).is_some()
+    // A sentence about genes can begin with the same word.
+    let is_sentence = statement.trim_start().starts_with("mutation") && !statement.contains('{');
+    !is_sentence && written_values(statement).is_some_and(|values| !values.is_empty())
 }
 
 /// Returns each string, number and variable that `statement` stores, with its field, or `None` if it is no such write.

@@ -102,8 +102,7 @@ pub(crate) fn is_graphql_request(name: &str, text: &str) -> bool {
 /// after the name of the argument.
 fn type_of_node<'s>(field: &str, after: &'s str) -> Option<&'s str> {
     static FRAGMENT: LazyLock<Regex> = LazyLock::new(|| compile(r"(?-u)\bon\s+(\w+?)(?:Node|Type)?\s*\{"));
-    let after =
-        Some(&after[..after.floor_char_boundary(CONTEXT_BYTES)]).filter(|_| field == "node" || field == "nodes")?;
+    let after = (field == "node" || field == "nodes").then(|| &after[..after.floor_char_boundary(CONTEXT_BYTES)])?;
     Some(FRAGMENT.captures(after)?.get(1)?.as_str())
 }
 

@@ -21,7 +21,9 @@ use crate::named_people::{
 use crate::update_expressions::updated_attributes;
 use crate::write_conditions::{has_conditions, may_be_abbreviation, reach_of_mutation, widens_selection};
 use crate::write_scripts::{defines_variables, is_write_command, is_write_script, names_in};
-use crate::written_dates::{DatePlace, WrittenDates, date_in_items, date_in_parts, only_finds_records};
+use crate::written_dates::{
+    DatePlace, WrittenDates, date_in_items, date_in_parts, is_searching_call, only_finds_records,
+};
 use crate::written_notes::{NoteChecker, RecordOwners, WrittenNotes};
 use crate::written_numbers::NumberChecker;
 use crate::written_paths::{
@@ -185,14 +187,7 @@ impl<'a> FieldChecker<'a> {
             _ => field_in_path(path),
         };
         self.is_search = is_search(path);
-        // JSON-RPC names its procedure in the body.
-        let procedure = document
-            .member("params")
-            .and(document.member("method"))
-            .and_then(Value::as_text);
-        let is_searching_call = procedure.is_some_and(|name| only_finds_records(&name.replace('.', "/")))
-            && matches!(&document, Value::Object(members) if members.iter().all(|(name, _)| ["id", "jsonrpc", "method", "params"].contains(&&**name)));
-        self.may_be_search = (only_finds_records(path) || is_searching_call)
+        self.may_be_search = (only_finds_records(path) || !self.found.may_update && is_searching_call(path, &document))
             && !self.found.is_certain_write
             && !has_write_statement(&document);
         // The parameters of an operation such as `$everything` are no resource.

@@ -4,9 +4,10 @@ use symbolon_tokenizer::json::Value;
 
 use super::FieldChecker;
 use crate::replaced_members::{
-    find_incomplete, find_incomplete_object, has_record, is_revision, is_shown_resource, is_unlisted_put, is_update,
-    repeats_incomplete_record, replaces_without_address,
+    find_incomplete, find_incomplete_object, has_record, is_creating_name, is_revision, is_shown_resource,
+    is_unlisted_put, is_update, repeats_incomplete_record, replaces_without_address,
 };
+use crate::written_paths::field_in_path;
 
 impl FieldChecker<'_> {
     /// Notes whether a `document` that is sent to `path` replaces anything that the program has seen only in part.
@@ -14,15 +15,18 @@ impl FieldChecker<'_> {
         let rules = self.tokenizer.rules();
         self.found.has_unlisted_replacement |= has_record(document, &|request| is_unlisted_put(request, rules));
         self.found.may_update |= has_record(document, &is_update)
-            || has_record(document, &|record| {
-                repeats_incomplete_record(record, |id| self.has_stand_in(id), self.tokenizer)
-            });
+            || !self.may_be_search
+                && !is_creating_name(field_in_path(path))
+                && has_record(document, &|record| {
+                    repeats_incomplete_record(record, |id| self.has_stand_in(id), self.tokenizer)
+                });
         // Unlike a PATCH, a POST or a tool does not say that it merges.
         self.found.has_whole_record |= has_record(document, &replaces_without_address)
             || !self.found.is_certain_write
                 && (has_record(document, &is_revision)
                     || self.found.may_update && has_record(document, &is_shown_resource));
-        let find_object = || find_incomplete_object(document, self.tokenizer).filter(|_| !self.found.merges_objects);
+        let find_object =
+            || find_incomplete_object(path, document, self.tokenizer).filter(|_| !self.found.merges_objects);
         if self.found.may_update
             && let Some(name) = find_incomplete(path, document, self.tokenizer).or_else(find_object)
         {

@@ -40,23 +40,36 @@ impl StandInWriter<'_> {
         known_values.has_forgotten() && is_long_local_code(field) && !known_values.has_name(person.token())
     }
 
-    /// Returns whether the path of `url` has a known value of `person`, or without one, a long value of anybody.
-    pub(crate) fn has_id_in_url(&mut self, url: &str, person: Option<&Arc<Person>>) -> bool {
-        if !(url.contains("://") || url.starts_with("urn:")) || !may_have_id_in_url(url) {
+    /// Returns whether `field` has a URL with a known value of `person`, or without one, with a long id of anybody.
+    pub(crate) fn has_id_in_url(&mut self, field: &Field, person: Option<&Arc<Person>>) -> bool {
+        // The query of a canonical URL gets a token anyway.
+        let parts = field
+            .value
+            .canonical()
+            .split_once('?')
+            .filter(|_| field.kind == Kind::Canonical);
+        let url = parts.map_or(field.value.canonical(), |(address, _)| address);
+        if !(url.contains('/') || url.starts_with("urn:")) || !may_have_id_in_url(url) {
             return false;
         }
         let known_values = &mut self.tokenizer.known_values;
+        let is_distinctive = |part: &str| part.len() >= DISTINCTIVE_BYTES_MIN && is_generated(part);
         match person {
-            Some(person) => self.has_known_value(url, person),
-            // If the values are too many to be searched, any of them may be in it.
-            None => {
-                known_values.prepare_for_anyone().is_err()
-                    || known_values.find_for_anyone(url).iter().any(|found| {
-                        found.range.len() >= DISTINCTIVE_BYTES_MIN
-                            && url[found.range.clone()].contains(char::is_numeric)
-                            && !url[found.range.clone()].contains('/')
-                    })
+            Some(person) => {
+                let findings = known_values.find_for_person(person.token(), url, Kind::Term);
+                findings
+                    .into_iter()
+                    .any(|found| field.rule.field == "system" || is_generated(&url[found.range]))
             }
+            None if !url.split(['/', ':', '?', '&', '=', '|']).any(is_distinctive) => false,
+            None => match known_values.prepare_for_anyone() {
+                Ok(()) => known_values
+                    .find_for_anyone(url)
+                    .into_iter()
+                    .any(|found| is_distinctive(&url[found.range])),
+                // If the values are too many to be searched, any of them may be in it.
+                Err(_) => true,
+            },
         }
     }
 }
@@ -75,14 +88,17 @@ pub(crate) fn may_have_id_in_url(url: &str) -> bool {
     let (host, path) = url
         .split_once("://")
         .map_or(("", url), |(_, rest)| rest.split_once('/').unwrap_or((rest, "")));
-    let is_oid = |part: &str| part.contains('.') && !part.contains(char::is_alphabetic);
     let may_be_id = |part: &str| part.len() > "v4.0".len() && part.contains(char::is_numeric) && !is_oid(part);
-    url.contains('?') || !host.ends_with("hl7.org") && path.split(['/', ':', '|']).any(may_be_id)
+    url.contains('?')
+        || !["hl7.org", "terminology.hl7.org"].contains(&host) && path.split(['/', ':', '|']).any(may_be_id)
 }
 
-/// Returns what a field of this `kind` shows of `url`. The query of a canonical one gets a token.
-pub(crate) fn shown_part(url: &str, kind: Kind) -> &str {
-    url.split_once('?')
-        .filter(|_| kind == Kind::Canonical)
-        .map_or(url, |(address, _)| address)
+/// Returns whether `id` has a digit and no word. A plan can be called `diabetes-2024`, like the definition that it follows.
+fn is_generated(id: &str) -> bool {
+    let is_word = |part: &str| part.len() > 4 && part.bytes().all(|byte| byte.is_ascii_lowercase());
+    id.contains(char::is_numeric) && !id.contains('/') && !is_oid(id) && !id.split(['-', '.', '_']).any(is_word)
+}
+
+fn is_oid(part: &str) -> bool {
+    part.contains('.') && !part.contains(char::is_alphabetic)
 }

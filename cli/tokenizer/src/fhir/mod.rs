@@ -9,7 +9,6 @@ use std::sync::LazyLock;
 
 pub(crate) use definitions::{Definition, Element};
 pub(crate) use kept_values::may_have_id_in_url;
-pub(crate) use kept_values::shown_part;
 pub(crate) use planning::{
     FhirPlace, Mask, imitates_resource, is_conditional_patch, is_not_applicable, new_patient_in,
 };
