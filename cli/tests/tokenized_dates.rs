@@ -421,6 +421,16 @@ async fn a_write_replaces_nothing_that_was_shown_in_part_unless_the_rules_permit
             json!([{"method": "PUT", "href": "/patients/7", "body": {}}]),
             true,
         ),
+        (
+            "POST $clinic/rpc",
+            json!({"method": "patient.update.v2", "params": {"drugs": []}}),
+            true,
+        ),
+        (
+            "PATCH $clinic/patients/7",
+            patch("add", "/", json!({"home": {"code": "C"}})),
+            true,
+        ),
         ("POST $clinic/webhooks", json!({"method": "PUT", "target": "y"}), false),
         (
             "POST $clinic/updateOne",

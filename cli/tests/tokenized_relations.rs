@@ -117,7 +117,10 @@ async fn the_name_of_an_account_lets_no_note_of_a_patient_pass() {
     )
     .await;
     let (api, agent) = start_writer(&world);
-    api.respond(JSON_HEAD, br#"[{"id":7,"last_name":"House"}]"#);
+    api.respond(
+        JSON_HEAD,
+        br#"[{"id":7,"last_name":"House"},{"id":3,"dob":"1971-02-03"}]"#,
+    );
     agent.expect("$clinic/users", ["200", "last_name"]);
     api.respond(JSON_HEAD, br#"[{"patient_id":7,"code":"I10","note":"Leclerc came"}]"#);
     let visits = agent.curl("$clinic/visits");

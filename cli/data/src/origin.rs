@@ -135,8 +135,10 @@ impl Origin {
         let has_relatives = tokenizer.keys().version() == KeyVersion::Two
             && asks_for_relatives(subject, !ids.is_empty(), tokenizer.rules());
         // An account may be a clerk's with a patient's id, or that of the patient in a portal.
-        let may_have_staff = asks_for_accounts(without_last_id(subject), tokenizer.rules()) && !document.has_birthday();
-        if has_relatives || may_have_staff || self.row_ids.as_ref().is_some_and(RowIds::have_other_names) {
+        if asks_for_accounts(without_last_id(subject), tokenizer.rules()) {
+            document.distrust_names_without_birthday();
+        }
+        if has_relatives || self.row_ids.as_ref().is_some_and(RowIds::have_other_names) {
             document.distrust_names();
         }
         document.note_subject(subject);

@@ -12,6 +12,7 @@ use symbolon_tokenizer::{FIELD_GROUPS, Loss, Rules, Tokenizer, field_words, find
 use crate::fhir_patches::element_replaced_by;
 use crate::named_people::{compile, has_things};
 use crate::write_conditions::has_conditions;
+use crate::written_dates::only_finds_records;
 use crate::written_paths::{field_in_path, last_name_in};
 
 /// The words with which the name of a tool says that it leaves the existing records alone.
@@ -141,16 +142,21 @@ pub(crate) fn find_incomplete<'r>(path: &'r str, body: &'r Value, tokenizer: &To
 /// others replace it.
 pub(crate) fn find_incomplete_object<'v>(path: &str, body: &'v Value, tokenizer: &Tokenizer) -> Option<&'v str> {
     const ADDING_OPERATORS: [&str; 4] = ["$addToSet", "$push", "_append", "_prepend"];
-    let is_merge_patch = |headers: &Value| headers.to_json().contains("merge-patch+json");
+    let is_merge_patch = |headers: &Value| {
+        let media_type = ["content-type", "Content-Type"]
+            .iter()
+            .find_map(|name| headers.member(name)?.as_text());
+        media_type.is_some_and(|media_type| media_type.contains("merge-patch+json"))
+    };
+    let adds_item = body.member("op").and_then(Value::as_text) == Some("add")
+        && path_of(body).is_some_and(|path| path.ends_with(|sign: char| sign == '-' || sign.is_ascii_digit()));
     let members = match body {
         Value::Array(items) => {
             return items
                 .iter()
                 .find_map(|item| find_incomplete_object(path, item, tokenizer));
         }
-        _ if body.member("op").and_then(Value::as_text) == Some("add")
-            || body.member("headers").is_some_and(is_merge_patch) =>
-        {
+        _ if adds_item || body.member("headers").is_some_and(is_merge_patch) => {
             return None;
         }
         Value::Object(members) => members,
@@ -163,7 +169,11 @@ pub(crate) fn find_incomplete_object<'v>(path: &str, body: &'v Value, tokenizer:
     let has_fields_of_record = |name: &str| {
         precedes_person(name)
             || FIELD_GROUPS.contains(&name)
-            || has_things(name) && (path.is_empty() || path.contains(name))
+            || has_things(name)
+                && (path.is_empty()
+                    || field_words(path)
+                        .concat()
+                        .contains(field_words(name).concat().trim_end_matches('y')))
     };
     let mut stored_members = members
         .iter()
@@ -271,7 +281,7 @@ pub(crate) fn is_update(object: &Value) -> bool {
         .member("params")
         .and(object.member("method"))
         .and_then(Value::as_text);
-    procedure.is_some_and(|name| is_updating_name(name.rsplit(['.', '/']).next().unwrap_or(name)))
+    procedure.is_some_and(is_updating_procedure)
         || has_method(object, &["PATCH", "MERGE"])
         || object
             .member("query")
@@ -279,8 +289,16 @@ pub(crate) fn is_update(object: &Value) -> bool {
             .is_some_and(is_updating_mutation)
 }
 
-/// Returns whether the `name` of a procedure says that it changes a record. `createOrderSet` and `visit_set` do not.
-fn is_updating_name(name: &str) -> bool {
+/// Returns whether the `name` of such a call has an updating word, and does not end like `valueSet.search` or `orders.createSet`.
+fn is_updating_procedure(name: &str) -> bool {
+    let verb = name.rsplit(['.', '/']).next().unwrap_or(name);
+    field_words(name).iter().any(|word| UPDATING_WORDS.contains(&&**word))
+        && !only_finds_records(verb)
+        && (!is_creating_name(verb) || is_updating_field(verb))
+}
+
+/// Returns whether the `name` of a mutation's field says that it changes a record. `createOrderSet` and `visit_set` do not.
+fn is_updating_field(name: &str) -> bool {
     let (words, creates) = (field_words(name), is_creating_name(name));
     let is_noun =
         |position: usize, word: &str| word == "set" && position > 0 && (creates || position + 1 == words.len());
@@ -288,16 +306,20 @@ fn is_updating_name(name: &str) -> bool {
     words.any(|(position, word)| UPDATING_WORDS.contains(&&**word) && !is_noun(position, word))
 }
 
-/// Returns whether a `name` such as `addDrugs` says that its request leaves the existing values alone.
-pub(crate) fn is_creating_name(name: &str) -> bool {
+fn is_creating_name(name: &str) -> bool {
     field_words(name)
         .first()
         .is_some_and(|word| CREATING_WORDS.contains(&&**word))
 }
 
+/// Returns whether a `name` is like `addDrugs`, which leaves the existing items alone, and not like `addOrChange`.
+pub(crate) fn is_adding_name(name: &str) -> bool {
+    matches!(&*field_words(name), [verb, noun, ..] if ["add", "append"].contains(&&**verb) && noun != "or")
+}
+
 fn is_updating_mutation(text: &str) -> bool {
     static FIELD: LazyLock<Regex> = LazyLock::new(|| compile(r"(?-u)(\w{1,128})\s*\("));
-    text.contains("mutation") && FIELD.captures_iter(text).any(|field| is_updating_name(&field[1]))
+    text.contains("mutation") && FIELD.captures_iter(text).any(|field| is_updating_field(&field[1]))
 }
 
 /// Returns a list that was not shown whole, if the `text` of such a mutation writes it out, as in `drugs: []`.

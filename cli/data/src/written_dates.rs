@@ -254,7 +254,7 @@ fn label_at_end_of(text: &str) -> Option<&str> {
         .then_some(label)
 }
 
-/// Returns whether `body` is a call of JSON-RPC whose method only finds records, and its `path` names none itself.
+/// Returns whether `body` is a call of JSON-RPC whose method only finds records, and its `path` is not that of some records.
 pub(crate) fn is_searching_call(path: &str, body: &Value) -> bool {
     let Value::Object(members) = body else { return false };
     let procedure = body
@@ -265,7 +265,7 @@ pub(crate) fn is_searching_call(path: &str, body: &Value) -> bool {
         && members
             .iter()
             .all(|(name, _)| ["id", "jsonrpc", "method", "params"].contains(&&**name))
-        && !path.split('/').any(|name| has_things(name) || is_word_for_person(name))
+        && (path.ends_with("rpc") || !path.split('/').any(|name| has_things(name) || is_word_for_person(name)))
 }
 
 /// Returns whether a POST to a path such as `/visits/list` or `/visit/findMany` changes nothing.

@@ -108,6 +108,7 @@ mod tests {
     #[test]
     fn a_mutation_is_a_write_in_any_tool() {
         assert!(has_write(r#"{"query":"mutation { move(day: 3) { id } }"}"#));
+        assert!(has_write(r#"{"query":"mutation { update(drugs: []) { id } }"}"#));
         assert!(!has_write(r#"{"query":"mutation in BRCA1 (exon 11)"}"#));
         assert!(!has_write(r#"{"query":"{ mutations { id } }"}"#));
     }

@@ -106,13 +106,6 @@ impl Document {
         !self.fields.is_empty()
     }
 
-    /// Returns whether the document has anybody's birthday.
-    pub fn has_birthday(&self) -> bool {
-        self.fields
-            .iter()
-            .any(|field| field.kind == Kind::Date(Shift::Birthday))
-    }
-
     /// Makes the document need the keys of the people whom its request has named, because a response can lack their ids.
     /// If it has records, it needs only those of these people that it has a record of. But all are needed for what could be
     /// theirs: values outside their records, unless those are other people's own, and the request is not one that `asks_for_things`.
@@ -172,6 +165,20 @@ impl Document {
     /// Keeps the names in this document from letting their people's notes pass, because they may be somebody else's.
     pub fn distrust_names(&mut self) {
         let names = self.fields.iter_mut().filter(|field| field.kind == Kind::Name);
+        names.for_each(|field| field.is_about_other = true);
+    }
+
+    /// Does the same for the names of the people who have no birthday here.
+    pub fn distrust_names_without_birthday(&mut self) {
+        let birthdays = self
+            .fields
+            .iter()
+            .filter(|field| field.kind == Kind::Date(Shift::Birthday));
+        let people: HashSet<Option<usize>> = birthdays.map(|field| field.person).collect();
+        let names = self
+            .fields
+            .iter_mut()
+            .filter(|field| field.kind == Kind::Name && !people.contains(&field.person));
         names.for_each(|field| field.is_about_other = true);
     }
 

@@ -169,15 +169,19 @@ pub(crate) fn dates_with_month_names(text: &str) -> impl Iterator<Item = NamedDa
 /// Returns whether `word` usually follows a quantity, although it is no abbreviated unit.
 fn is_counted(word: &str) -> bool {
     const WORDS: &str =
-        "calories cals capsules ccs cells copies doses drops mgs mls pills platelets steps tablets tabs times";
-    ["grams", "liters", "litres"].iter().any(|end| word.ends_with(end)) || WORDS.split(' ').any(|other| other == word)
+        "calories capsules ccs cells copies doses drops mgs mls pills platelets steps tablets tabs times";
+    ["boluses", "cals", "grams", "IUs", "liters", "litres", "units"]
+        .iter()
+        .any(|end| word.ends_with(end))
+        || WORDS.split(' ').any(|other| other == word)
 }
 
 /// Returns whether `date` is like "dec 5 2000 units" or "may 2 1000 mg", where the month is a verb and the year a dose.
 fn is_change_of_dose(text: &str, date: &NamedDate) -> bool {
     let written = &text[date.range.clone()];
-    let has_dose = !(1900..2100).contains(&date.day.year())
-        || written.ends_with("00") && starts_with_unit(&text[date.range.end..]);
+    let after = &text[date.range.end..];
+    let has_dose = (starts_with_unit(after) || after.starts_with(" daily"))
+        && (written.ends_with("00") || !(1900..2100).contains(&date.day.year()));
     (written.starts_with("dec ") || written.starts_with("may ")) && has_dose
 }
 
@@ -250,17 +254,19 @@ pub(crate) fn is_end_of_period(text: &str, range: &Range<usize>) -> bool {
     static SIDES: LazyLock<[Regex; 2]> = LazyLock::new(|| {
         let (word, number) = (" (?:to|through|thru|until|till|bis) (?:the )?", "[0-3]?[0-9]");
         let named_day = format!(r"{MONTH}\.? {number}(?:st|nd|rd|th)?|{number}(?:st|nd|rd|th)?(?: of)? {MONTH}");
-        // Before a noun, these are a dose or a floor.
-        let bare_day = format!("{number}(?:st|nd|rd|th)|[01][0-9]-[0-3][0-9]|{number}/{number}");
+        let day = format!("{named_day}|{number}(?:st|nd|rd|th)|[01][0-9]-[0-3][0-9]|{number}/{number}");
+        // With a year, the other end moves too. Before these nouns, it is a dose or a place.
+        let exception = "[-/, ]+[0-9]{4}| (?:amp|cap|degree|dose|drop|floor|m[cgl]|pill|strength|tab|tsp|unit)";
         [
-            format!("(?i)(?:(?:^|[ (])(?:{named_day})(?:{word}| ?[-–] ?)|from (?:the )?(?:{bare_day}){word})$"),
-            format!(r"(?i)^(?:(?:{word}| ?[-–] ?)(?:{named_day})(?-u:\b)(?<year>[-/, ]+[0-9]{{4}})?|{word}(?:{bare_day})(?:[;)\n]|[.,]\s|\.?$))"),
+            format!("(?i)(?:^|[ (])(?:(?:{day}){word}|(?:{named_day}) ?[-–] ?)$"),
+            format!(r"(?i)^(?:{word}(?:{day})| ?[-–] ?(?:{named_day}))(?-u:\b)(?<exception>{exception})?"),
         ]
         .map(|pattern| crate::compile(&pattern))
     });
     let ([first_day, last_day], after) = (&*SIDES, &text[range.end..]);
     let last_day = last_day.captures(&after[..after.floor_char_boundary(2 * CONTEXT_BYTES)]);
-    first_day.is_match(last_bytes(&text[..range.start])) || last_day.is_some_and(|parts| parts.name("year").is_none())
+    first_day.is_match(last_bytes(&text[..range.start]))
+        || last_day.is_some_and(|parts| parts.name("exception").is_none())
 }
 
 /// Returns whether an underscore joins the ISO date at `range` to a word, or a letter follows it that begins no time.

@@ -160,11 +160,14 @@ pub(crate) fn is_remark(value: &str) -> bool {
             .any(|list| list.contains(word))
             || WORDS.split(' ').any(|other| other == *word)
     };
-    let is_sentence = ["lives ", "unable ", "unknown "]
+    let is_sentence = ["lives ", "never ", "none ", "not ", "unable ", "unknown "]
         .iter()
         .any(|start| value.starts_with(start));
-    words(&value).nth(1).is_some() && words(&value).all(|word| is_ordinary(&word))
-        || is_sentence && !value.contains(" with ")
+    let (ordinary, others): (Vec<&str>, Vec<&str>) = words(&value).partition(is_ordinary);
+    // No is a surname too.
+    let is_denial = value.starts_with("no ") && ordinary.len() > 1;
+    others.is_empty() && ordinary.len() > 1
+        || others.len() == 1 && (is_sentence || is_denial) && !value.contains(" with ")
 }
 
 /// Returns whether a folded `value` is like "baby girl" or "nursing home".

@@ -545,7 +545,10 @@ impl<'a> Planner<'a> {
         let is_other_type = type_name(&value).is_some_and(|name| self.rules.describe_only_other_types(name));
         let is_included_other = self.is_included_other(stated_type(&value), place);
         let start = (self.fields.len(), self.appearances.len());
-        let is_measurement = |error: &Value| matches!(error, Value::Scalar(number) if number.as_str().contains('.') && is_number(number.as_str()));
+        let is_measurement = |error: &Value| match error {
+            Value::Scalar(number) => number.as_str().contains('.') && is_number(number.as_str()),
+            _ => false,
+        };
         let is_failure = self.is_response
             && self.keys.version() == KeyVersion::Two
             && value

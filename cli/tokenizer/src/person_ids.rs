@@ -244,13 +244,17 @@ pub(crate) fn has_name_and_id(text: &str) -> bool {
     const LABELS: [&str; 9] = [
         "arm", "case", "center", "centre", "mrn", "nhs", "site", "study", "subject",
     ];
-    let is_label = |word: &str| {
-        word.len() == 1
-            || word.contains(char::is_numeric)
-            || LABELS.iter().any(|label| label.eq_ignore_ascii_case(word))
+    // `Site North - 101` is one id.
+    let is_one_id = || {
+        let mut words = text
+            .split(' ')
+            .filter(|word| word.contains(char::is_alphabetic) && !word.contains(char::is_numeric));
+        let has_label = words
+            .next()
+            .is_some_and(|word| LABELS.iter().any(|label| label.eq_ignore_ascii_case(word)));
+        has_label && words.count() <= 1 && !text.contains(['(', '['])
     };
-    // `Site A - 101` is one id.
-    text.contains(' ') && (text.contains(['(', '[']) || !text.split(' ').all(is_label)) && LABEL.is_match(text)
+    text.contains(' ') && !is_one_id() && LABEL.is_match(text)
 }
 
 fn is_single_link(text: &str) -> bool {

@@ -5,7 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::envelopes::FIELD_GROUPS;
-use crate::field_names::{is_full_name, is_plain_name, is_word_for_person, names_person, personal_kind};
+use crate::field_names::{
+    is_full_name, is_plain_name, is_word_for_patient, is_word_for_person, names_person, personal_kind,
+};
 use crate::field_words::field_words;
 use crate::implied_owners::{Evidence, ImpliedOwner};
 use crate::json::{Value, is_identifier};
@@ -193,7 +195,11 @@ impl SampledForms {
             PersonSign::Excluded
         } else if fields.iter().any(identifies_person) || is_word_for_person(parent) && !has_other_owner(parent) {
             PersonSign::Certain
-        } else if has_full_name {
+        } else if has_full_name
+            && !members
+                .iter()
+                .any(|(name, _)| is_word_for_patient(name) && names_person(&normalize(name)))
+        {
             if fields.iter().any(is_contact) {
                 PersonSign::Certain
             } else {

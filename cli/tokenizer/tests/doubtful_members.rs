@@ -224,6 +224,8 @@ fn a_record_whose_id_has_a_name_beside_it_is_left_out() {
         ("Eve B Stone #3", false),
         ("Stone (3)", false),
         ("Subject (3)", false),
+        ("J D - 3", false),
+        ("Site North - 101", true),
         ("Site 3", true),
         ("Site A - 101", true),
     ] {

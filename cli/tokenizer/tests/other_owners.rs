@@ -210,12 +210,13 @@ fn a_death_that_does_not_apply_is_not_masked() {
 
 #[test]
 fn a_remark_in_place_of_a_contact_leaves_its_words_in_notes() {
-    let note = "Unable to walk. Self harm. Husband passed away. Lives alone. No family history";
+    let note = "Unable to walk. Self harm. Husband passed away. Lives alone. No family history. Never smoked";
     for (field, remark) in [
         ("next_of_kin", "Unable To Obtain"),
         ("guarantor_name", "Self Pay"),
         ("spouse", "Passed Away"),
         ("next_of_kin", "No Family"),
+        ("spouse", "Never Partnered"),
         ("next_of_kin", "Unable To Reach"),
         ("emergency_contact", "Lives Alone"),
     ] {
@@ -259,6 +260,7 @@ fn a_note_keeps_a_unit_and_loses_an_abbreviated_street_and_the_date_in_a_file_na
             "heparin dec 2 1250 units, in ng/day",
             "heparin dec 2 1250 units, in ng/day",
         ),
+        ("2026-03-14 to 03-18 for pneumonia", "[removed] to 03-18 for pneumonia"),
         ("in /home/ng/scans", "in /home/_/scans"),
         (
             "Lives at 12 Elm St. with 12 elm stumps",

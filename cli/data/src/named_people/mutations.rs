@@ -12,11 +12,13 @@ const CONDITIONS: [&str; 3] = ["where", "filter", "pk_columns"];
 /// The members that only say how their parent gets its value.
 pub(crate) const ASSIGNING_OPERATORS: [&str; 5] = ["set", "add", "append", "push", "each"];
 
-/// Returns whether `statement` is such a write, and stores a value.
+/// Returns whether `statement` is such a write. A sentence about genes, or a string in Cypher, can have the same words.
 pub fn is_mutation(statement: &str) -> bool {
-    // A sentence about genes can begin with the same word.
-    let is_sentence = statement.trim_start().starts_with("mutation") && !statement.contains('{');
-    !is_sentence && written_values(statement).is_some_and(|values| !values.is_empty())
+    written_values(statement).is_some_and(|values| match statement.contains("mutation") {
+        true if statement.contains('{') => true,
+        true if statement.trim_start().starts_with("mutation") => false,
+        _ => !values.is_empty(),
+    })
 }
 
 /// Returns each string, number and variable that `statement` stores, with its field, or `None` if it is no such write.

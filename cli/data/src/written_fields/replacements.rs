@@ -4,7 +4,7 @@ use symbolon_tokenizer::json::Value;
 
 use super::FieldChecker;
 use crate::replaced_members::{
-    find_incomplete, find_incomplete_object, has_record, is_creating_name, is_revision, is_shown_resource,
+    find_incomplete, find_incomplete_object, has_record, is_adding_name, is_revision, is_shown_resource,
     is_unlisted_put, is_update, repeats_incomplete_record, replaces_without_address,
 };
 use crate::written_paths::field_in_path;
@@ -16,7 +16,7 @@ impl FieldChecker<'_> {
         self.found.has_unlisted_replacement |= has_record(document, &|request| is_unlisted_put(request, rules));
         self.found.may_update |= has_record(document, &is_update)
             || !self.may_be_search
-                && !is_creating_name(field_in_path(path))
+                && !is_adding_name(field_in_path(path))
                 && has_record(document, &|record| {
                     repeats_incomplete_record(record, |id| self.has_stand_in(id), self.tokenizer)
                 });

@@ -53,14 +53,12 @@ impl StandInWriter<'_> {
             return false;
         }
         let known_values = &mut self.tokenizer.known_values;
-        let is_distinctive = |part: &str| part.len() >= DISTINCTIVE_BYTES_MIN && is_generated(part);
+        // A definition can be called `diabetes-2024`, like a patient's plan that follows it.
+        let is_distinctive = |part: &str| {
+            part.len() >= DISTINCTIVE_BYTES_MIN && may_be_id(part) && !(field.rule.field == "url" && has_word(part))
+        };
         match person {
-            Some(person) => {
-                let findings = known_values.find_for_person(person.token(), url, Kind::Term);
-                findings
-                    .into_iter()
-                    .any(|found| field.rule.field == "system" || is_generated(&url[found.range]))
-            }
+            Some(person) => self.has_known_value(url, person),
             None if !url.split(['/', ':', '?', '&', '=', '|']).any(is_distinctive) => false,
             None => match known_values.prepare_for_anyone() {
                 Ok(()) => known_values
@@ -88,17 +86,16 @@ pub(crate) fn may_have_id_in_url(url: &str) -> bool {
     let (host, path) = url
         .split_once("://")
         .map_or(("", url), |(_, rest)| rest.split_once('/').unwrap_or((rest, "")));
-    let may_be_id = |part: &str| part.len() > "v4.0".len() && part.contains(char::is_numeric) && !is_oid(part);
     url.contains('?')
         || !["hl7.org", "terminology.hl7.org"].contains(&host) && path.split(['/', ':', '|']).any(may_be_id)
 }
 
-/// Returns whether `id` has a digit and no word. A plan can be called `diabetes-2024`, like the definition that it follows.
-fn is_generated(id: &str) -> bool {
-    let is_word = |part: &str| part.len() > 4 && part.bytes().all(|byte| byte.is_ascii_lowercase());
-    id.contains(char::is_numeric) && !id.contains('/') && !is_oid(id) && !id.split(['-', '.', '_']).any(is_word)
+fn may_be_id(part: &str) -> bool {
+    let is_oid = part.contains('.') && !part.contains(char::is_alphabetic);
+    part.len() > "v4.0".len() && part.contains(char::is_numeric) && !part.contains('/') && !is_oid
 }
 
-fn is_oid(part: &str) -> bool {
-    part.contains('.') && !part.contains(char::is_alphabetic)
+fn has_word(id: &str) -> bool {
+    let is_word = |part: &str| part.len() > 4 && part.bytes().all(|byte| byte.is_ascii_lowercase());
+    id.split(['-', '.', '_']).any(is_word)
 }
