@@ -59,6 +59,14 @@ impl UnescapedText {
     }
 
     fn decode_layer(original: &str) -> Option<Self> {
+        // Without an early end, the compiler examines many bytes at once.
+        let may_begin_escape = |byte: u8| matches!(byte, b'\\' | b'%' | b'&' | b'\x1b' | b'<' | b'*' | b'_' | 0x80..);
+        if !original
+            .bytes()
+            .fold(false, |found, byte| found | may_begin_escape(byte))
+        {
+            return None;
+        }
         // Searching for each character separately is faster than searching for a set of them.
         let has_any = |signs: &[char]| signs.iter().any(|sign| original.contains(*sign));
         let has_highlight = || {

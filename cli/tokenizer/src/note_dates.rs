@@ -161,9 +161,14 @@ pub(crate) fn dates_with_month_names(text: &str) -> impl Iterator<Item = NamedDa
             is_english: with_month(month.as_str()).is_some(),
         })
     };
-    ORDERS
-        .iter()
-        .flat_map(move |order| order.captures_iter(text).filter_map(read))
+    let orders = may_have_month(text).then(|| &*ORDERS).into_iter().flatten();
+    orders.flat_map(move |order| order.captures_iter(text).filter_map(read))
+}
+
+/// Returns whether `text` has the first letters of a month. Searching for those is much faster than searching for a date.
+fn may_have_month(text: &str) -> bool {
+    static ANY_MONTH: LazyLock<Regex> = LazyLock::new(|| crate::compile(&format!("(?i-u){MONTH}")));
+    ANY_MONTH.is_match(text)
 }
 
 /// Returns whether `word` usually follows a quantity, although it is no abbreviated unit.
@@ -194,8 +199,8 @@ fn periods_within_month(text: &str) -> impl Iterator<Item = NoteDate> {
         ))
     });
     let is_month = |parts: &Captures<'_>| day_of(&format!("1 {} 2000", &parts[1]), None).is_some();
-    let periods = PERIOD.captures_iter(text).filter(is_month);
-    periods.filter_map(|parts| {
+    let periods = may_have_month(text).then(|| PERIOD.captures_iter(text));
+    periods.into_iter().flatten().filter(is_month).filter_map(|parts| {
         let period = parts.get(0)?;
         let has_dose = starts_with_unit(&text[period.end()..]);
         Some(NoteDate::uncertain(

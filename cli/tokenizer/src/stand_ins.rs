@@ -599,7 +599,9 @@ impl<'a> StandInWriter<'a> {
     }
 
     fn person_token(&mut self, id: &str, record_person: Option<&Arc<Person>>) -> String {
-        let token = self.tokenizer.keys.person_token(id);
+        // Most documents are one person's record, whose token the first pass has computed.
+        let own_token = self.ids.first().filter(|(_, own_id)| own_id == id);
+        let token = own_token.map_or_else(|| self.tokenizer.keys.person_token(id), |(token, _)| *token);
         let person = record_person.filter(|person| person.token() == token).cloned();
         self.give_out(
             token.to_string(),
