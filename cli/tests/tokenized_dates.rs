@@ -78,6 +78,11 @@ async fn a_date_is_stored_only_in_a_listed_field() {
             json!({"sql": "DELETE FROM visits WHERE EXTRACT(MONTH FROM admitted) = 7"}),
             "403",
         ),
+        (
+            "db",
+            json!({"sql": "UPDATE visits SET ward = 3 WHERE DAY(admitted) = 7"}),
+            "403",
+        ),
         ("visits/2026-03-15", json!({}), "403"),
         ("visits?admitted_lt=180000000", json!({}), "403"),
         ("visits?admitted__isnull=1", json!({}), "200"),
@@ -386,6 +391,11 @@ async fn a_write_replaces_nothing_that_was_shown_in_part_unless_the_rules_permit
             "POST $clinic/batch",
             json!([{"method": "PUT", "url": "/patients/7/code"}]),
             false,
+        ),
+        (
+            "POST $clinic/patients/7/code",
+            json!([{"method": "PUT", "url": "/patients/7"}]),
+            true,
         ),
         ("POST $clinic/patients/P7", json!({"drugs": []}), true),
         ("PATCH $clinic/patients/P7/drugs", json!([]), true),

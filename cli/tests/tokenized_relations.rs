@@ -111,16 +111,15 @@ async fn a_list_that_was_not_shown_whole_is_neither_replaced_nor_changed_by_posi
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_name_of_an_account_lets_no_note_of_a_patient_pass() {
+async fn an_account_is_not_taken_for_the_patient_with_its_id() {
     let world = World::with_rule_set(
         "--key prod/clinic --rule patient_id=person --rule last_name=name --rule note=text --rule code=keep",
     )
     .await;
     let (api, agent) = start_writer(&world);
-    api.respond(
-        JSON_HEAD,
-        br#"[{"id":7,"last_name":"House"},{"id":3,"dob":"1971-02-03"}]"#,
-    );
+    api.respond(JSON_HEAD, br#"{"id":7,"last_name":"House","dob":"1971-02-03"}"#);
+    agent.expect("$clinic/me", ["502", "an account"]);
+    api.respond(JSON_HEAD, br#"[{"id":3,"patient_id":7,"last_name":"House"}]"#);
     agent.expect("$clinic/users", ["200", "last_name"]);
     api.respond(JSON_HEAD, br#"[{"patient_id":7,"code":"I10","note":"Leclerc came"}]"#);
     let visits = agent.curl("$clinic/visits");

@@ -113,3 +113,37 @@ async fn the_rules_say_whose_records_a_tool_returns_and_any_other_is_refused() {
     assert!(shown.contains("hidden"), "{shown}");
     assert!(call("aendere", json!({"drugs": []}), "{}").contains("may_replace"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_account_is_shown_once_the_rules_say_whose_it_is() {
+    let world = World::with_rule_set("--store --key prod/clinic").await;
+    let sources = "[sources]\n'/me' = 'people'\n'/users' = 'nobody'\n'/**' = 'any'";
+    let fields = "[fields]\nid = 'person'\npatient_id = 'person'\ncode = 'keep'";
+    world.put("data/research/rules", format!("{sources}\n{fields}").as_bytes());
+    world.expect_exit(0, "symbolon data erase research 7 --yes");
+    let api = Api::start();
+    let agent = Agent::start(&world, &format!("--proxy|clinic=prod/clinic@127.0.0.1:{}", api.port));
+
+    api.respond(JSON_HEAD, br#"{"id":7,"code":"E11"}"#);
+    agent.expect("$clinic/me", ["403", "erased"]);
+    agent.expect("$clinic/users", ["200", "E11"]);
+    api.respond(JSON_HEAD, br#"{"id":8,"code":"E11"}"#);
+    agent.expect("$clinic/me", ["200", "E11"]);
+    agent.expect("$clinic/employees/8", ["502", "an account"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rule_set_from_an_earlier_release_follows_its_sources() {
+    let world = start_world().await;
+    world.expect_exit(
+        0,
+        r#"symbolon get data/research/keys --reveal | sed 's/,"version":2//' | symbolon put data/research/keys -"#,
+    );
+    let api = Api::start();
+    let agent = Agent::start(&world, &format!("--proxy|clinic=prod/clinic@127.0.0.1:{}", api.port));
+
+    api.respond(JSON_HEAD, br#"[{"code":"E11"}]"#);
+    agent.expect("$clinic/akten/8/besuche", ["200", "E11"]);
+    agent.expect("$clinic/akten/7/besuche", ["403", "erased"]);
+    agent.expect("$clinic/patients", ["403", "[sources]"]);
+}

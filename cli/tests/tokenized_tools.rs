@@ -255,3 +255,12 @@ async fn no_part_of_a_result_is_lost_silently_or_follows_another_person() {
             .contains("keep_positions")
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replacing_a_server_warns_of_the_protections_that_it_loses() {
+    let world = World::with_rule_set("").await;
+    let add = |options: &str| world.expect_exit(0, &format!("symbolon mcp add --untried db {options} -- true"));
+    add("--data research --lock");
+    assert!(!add("--lock --data=research").contains("loses"));
+    assert!(add("--lock").contains("db loses --data,"));
+}

@@ -3,7 +3,7 @@
 use symbolon_tokenizer::json::Value;
 
 use crate::Origin;
-use crate::replaced_members::{has_method, may_update, path_of};
+use crate::replaced_members::{body_of, has_method, may_update, path_of};
 
 /// Returns whether the `arguments` of a tool are a request whose method may write.
 pub fn has_writing_method(arguments: &str) -> bool {
@@ -16,9 +16,7 @@ pub(crate) fn note_general_request(origin: &mut Origin, request: &Value) -> Opti
     let path = written_path(request)?;
     origin.written_path = path.to_owned();
     origin.unsafe_fields.may_update |= may_update(path) || !has_method(request, &["POST"]);
-    let body = ["body", "data", "json", "payload"]
-        .iter()
-        .find_map(|name| request.member(name))?;
+    let body = body_of(request)?;
     (!matches!(body, Value::Object(_)) || body.member("value").is_some()).then(|| body.to_json())
 }
 

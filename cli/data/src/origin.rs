@@ -135,7 +135,7 @@ impl Origin {
         let has_relatives = tokenizer.keys().version() == KeyVersion::Two
             && asks_for_relatives(subject, !ids.is_empty(), tokenizer.rules());
         // An account may be a clerk's with a patient's id, or that of the patient in a portal.
-        if asks_for_accounts(without_last_id(subject), tokenizer.rules()) {
+        if self.source_kind != SourceKind::People && asks_for_accounts(subject, tokenizer.rules()) {
             document.distrust_names_without_birthday();
         }
         if has_relatives || self.row_ids.as_ref().is_some_and(RowIds::have_other_names) {
@@ -204,6 +204,12 @@ impl Origin {
             }
             _ if self.source_kind == SourceKind::People => Some((String::new(), Evidence::ListOfPeople)),
             _ if self.source_kind == SourceKind::Nobody => Some((String::new(), Evidence::Nobody)),
+            _ if self.source_kind == SourceKind::Any
+                && keys.version() == KeyVersion::Two
+                && asks_for_accounts(&subject, tokenizer.rules()) =>
+            {
+                Some((String::new(), Evidence::Accounts))
+            }
             // A patient's contacts have a table of their own.
             ([_, ..], _)
                 if self.source_kind == SourceKind::Any
@@ -354,11 +360,12 @@ fn asks_for_contacts(subject: &str, rules: &Rules) -> bool {
 /// Returns whether a path or a tool returns users, employees or the like, although the rules are for patients.
 fn asks_for_accounts(subject: &str, rules: &Rules) -> bool {
     const ACCOUNTS: [&str; 7] = ["account", "admin", "employee", "me", "staff", "user", "whoami"];
-    let words = field_words(subject);
+    let is_account = |word: &String| ACCOUNTS.contains(&word.trim_end_matches('s'));
+    let words = field_words(without_last_id(subject));
+    // In `get_user_by_email`, the first noun says what is returned, and so it does in `visits_for_user`.
+    let mut nouns = words.split(|word| ["by", "for", "of"].contains(&&**word));
     rules.cover_only_patients()
-        && words
-            .last()
-            .is_some_and(|word| ACCOUNTS.contains(&word.trim_end_matches('s')))
+        && nouns.next().and_then(<[String]>::last).is_some_and(is_account)
         && !words.iter().any(|word| is_word_for_patient(word))
 }
 
@@ -404,9 +411,10 @@ mod tests {
     fn a_path_can_ask_for_accounts() {
         let rules = Rules::parse("[fields]\nid = 'person'\npatient_id = 'person'").unwrap();
         assert_eq!(
-            ["/v1/users", "/me", "list_employees"].map(|path| asks_for_accounts(path, &rules)),
-            [true; 3]
+            ["/v1/users/7", "/me", "list_employees", "get_user_by_email"].map(|path| asks_for_accounts(path, &rules)),
+            [true; 4]
         );
+        assert!(!asks_for_accounts("visits_for_user", &rules));
         assert!(!asks_for_accounts("/patients/me", &rules) && !asks_for_accounts("/users", &Rules::default()));
     }
 

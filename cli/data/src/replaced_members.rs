@@ -12,7 +12,7 @@ use symbolon_tokenizer::{FIELD_GROUPS, Loss, Rules, Tokenizer, field_words, find
 use crate::fhir_patches::element_replaced_by;
 use crate::named_people::{compile, has_things};
 use crate::write_conditions::has_conditions;
-use crate::written_dates::only_finds_records;
+use crate::written_dates::{only_finds_records, procedure_of};
 use crate::written_paths::{field_in_path, last_name_in};
 
 /// The words with which the name of a tool says that it leaves the existing records alone.
@@ -86,15 +86,23 @@ pub(crate) fn path_of(request: &Value) -> Option<&str> {
     address?.split('?').next()
 }
 
+/// Returns the body of such a `request`.
+pub(crate) fn body_of(request: &Value) -> Option<&Value> {
+    ["body", "data", "json", "payload"]
+        .iter()
+        .find_map(|name| request.member(name))
+}
+
 /// Returns whether `object` replaces records without a known path: as a PUT, as the defaults of a batch, or as a JSON Patch
 /// for its whole document.
 pub(crate) fn replaces_without_address(object: &Value) -> bool {
     let text = |name: &str| object.member(name)?.as_text();
     // The settings of a webhook have a method too.
     let has_content = || {
-        ["body", "data", "json", "payload", "requests", "resource"]
-            .iter()
-            .any(|name| object.member(name).is_some())
+        body_of(object)
+            .or(object.member("requests"))
+            .or(object.member("resource"))
+            .is_some()
     };
     object
         .member("defaults")
@@ -276,12 +284,7 @@ fn list_in_form(name: &str) -> Option<&str> {
 
 /// Returns whether `object` is a PATCH inside a batch, or a mutation in GraphQL that may change a record.
 pub(crate) fn is_update(object: &Value) -> bool {
-    // JSON-RPC has its verb in `method`.
-    let procedure = object
-        .member("params")
-        .and(object.member("method"))
-        .and_then(Value::as_text);
-    procedure.is_some_and(is_updating_procedure)
+    procedure_of(object).is_some_and(is_updating_procedure)
         || has_method(object, &["PATCH", "MERGE"])
         || object
             .member("query")

@@ -700,6 +700,8 @@ fn explain_omission(Notice { kind, field }: &Notice) -> Error {
         ),
         NoticeKind::JoinedIds => usage("a record has the ids of two tables, so it is unclear whose it is")
             .next("give the person's id a name of its own, as in SELECT p.id AS patient_id, and the kind person"),
+        NoticeKind::Account => usage("it is unclear whether the 'id' of an account is a patient's or an employee's")
+            .next("state \"people\" or \"nobody\" for this path or tool under [sources] in the rules"),
         NoticeKind::UnknownForm => usage(
             "it is unclear whether a record's 'id' is a person's, because neither person_record nor other_records in the \
              rules has all its fields; for a person, request the birthday too",

@@ -254,14 +254,15 @@ fn label_at_end_of(text: &str) -> Option<&str> {
         .then_some(label)
 }
 
+/// Returns the name of the procedure, if `object` is a call of JSON-RPC.
+pub(crate) fn procedure_of(object: &Value) -> Option<&str> {
+    object.member("params").and(object.member("method"))?.as_text()
+}
+
 /// Returns whether `body` is a call of JSON-RPC whose method only finds records, and its `path` is not that of some records.
 pub(crate) fn is_searching_call(path: &str, body: &Value) -> bool {
     let Value::Object(members) = body else { return false };
-    let procedure = body
-        .member("params")
-        .and(body.member("method"))
-        .and_then(Value::as_text);
-    procedure.is_some_and(|name| only_finds_records(&name.replace('.', "/")))
+    procedure_of(body).is_some_and(|name| only_finds_records(&name.replace('.', "/")))
         && members
             .iter()
             .all(|(name, _)| ["id", "jsonrpc", "method", "params"].contains(&&**name))

@@ -3,9 +3,11 @@
 use std::path::Path;
 
 use clap::Args;
+use symbolon_cli_common::confirmation::warn_and_pause;
 use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::output::say;
 use symbolon_cli_common::settings::Settings;
+use symbolon_run::Run;
 use symbolon_settings::text::shell_join;
 
 use super::package::Package;
@@ -54,7 +56,10 @@ pub(crate) async fn add(add: Add, settings: &Settings) -> Result<(), Error> {
         tools: existing.as_ref().and_then(|existing| existing.tools.clone()),
         review: existing.as_ref().is_none_or(|existing| existing.review),
     };
-    parse_run_arguments(&server)?;
+    let options = parse_run_arguments(&server)?;
+    if let Some(existing) = &existing {
+        warn_of_lost_protections(name, existing, &options);
+    }
     server.path = servers::program_directory(server.command());
     warn_of_keys(&server, settings);
     let mut version_note = String::new();
@@ -98,6 +103,24 @@ fn absolute_if_path(word: &str) -> String {
     match std::path::absolute(path) {
         Ok(absolute) if looks_like_path && path.is_relative() && path.exists() => absolute.display().to_string(),
         _ => word.to_owned(),
+    }
+}
+
+fn warn_of_lost_protections(name: &str, existing: &Server, options: &Run) {
+    // A server with invalid options has never run, and is being repaired.
+    let Ok(earlier) = parse_run_arguments(existing) else {
+        return;
+    };
+    let lost: Vec<String> = earlier
+        .protections()
+        .difference(&options.protections())
+        .cloned()
+        .collect();
+    if !lost.is_empty() {
+        warn_and_pause(&format!(
+            "{name} loses {}, because this replaces all its options. Repeat those that it should keep",
+            lost.join(", ")
+        ));
     }
 }
 

@@ -36,6 +36,17 @@ pub(super) struct Options {
     pub(super) finder: Option<String>,
 }
 
+impl Options {
+    /// Returns these options for [`Run::protections`].
+    pub(super) fn protections(&self) -> impl Iterator<Item = String> {
+        let rule_sets = self.requests.iter().map(|request| match &request.api {
+            Some(api) => format!("--data for {api}"),
+            None => "--data".to_owned(),
+        });
+        rule_sets.chain(self.finder.iter().map(|_| "--finder".to_owned()))
+    }
+}
+
 /// An argument of `--data`.
 #[derive(Debug, Clone)]
 pub(super) struct RulesRequest {

@@ -1,5 +1,6 @@
 //! The command line of `symbolon run`.
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -133,6 +134,11 @@ impl Run {
     pub fn isolate_network(&mut self) -> bool {
         self.proxied.own_network = !self.no_hide;
         !self.proxied.apis.is_empty()
+    }
+
+    /// Returns the options that protect personal data or restrict the command, each with its API if it has one.
+    pub fn protections(&self) -> BTreeSet<String> {
+        self.data.protections().chain(self.proxied.protections()).collect()
     }
 
     /// Returns the audiences of `--token` and `--proxy`.

@@ -235,6 +235,18 @@ pub(super) struct Options {
     offline: Duration,
 }
 
+impl Options {
+    /// Returns the restrictions among these options, for [`Run::protections`](crate::Run::protections).
+    pub(super) fn protections(&self) -> impl Iterator<Item = String> {
+        let rules = self.allow.iter().map(|rule| ("--allow", &rule.api));
+        let requests = self.requests.iter().map(|limit| ("--requests", &limit.api));
+        let bytes = self.bytes.iter().map(|limit| ("--bytes", &limit.api));
+        let per_api = rules.chain(requests).chain(bytes);
+        let per_api = per_api.map(|(option, api)| format!("{option} for {api}"));
+        per_api.chain(self.lock.then(|| "--lock".to_owned()))
+    }
+}
+
 /// An API key that the proxy holds for the command.
 pub(super) struct ProxiedKey {
     pub(super) path: Path,

@@ -1,4 +1,4 @@
-//! Decodes the escapes with which JSON, Python, URLs, HTML and terminals hide a value from a search, wherever they are in a text.
+//! Decodes the escapes with which JSON, Python, URLs, HTML, mail and terminals hide a value from a search, wherever they are in a text.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -60,7 +60,8 @@ impl UnescapedText {
 
     fn decode_layer(original: &str) -> Option<Self> {
         // Without an early end, the compiler examines many bytes at once.
-        let may_begin_escape = |byte: u8| matches!(byte, b'\\' | b'%' | b'&' | b'\x1b' | b'<' | b'*' | b'_' | 0x80..);
+        let may_begin_escape =
+            |byte: u8| matches!(byte, b'\\' | b'%' | b'&' | b'\x1b' | b'<' | b'*' | b'=' | b'_' | 0x80..);
         if !original
             .bytes()
             .fold(false, |found, byte| found | may_begin_escape(byte))
@@ -77,6 +78,9 @@ impl UnescapedText {
         };
         let may_have_escape = has_any(&['\\', '%', '&', '\x1b'])
             || has_any(&['<', '*']) && has_highlight()
+            || original
+                .match_indices('=')
+                .any(|(start, _)| has_mail_escape(&original[start..]))
             || has_any(&['_']) && original.contains("ais-highlight__")
             || !original.is_ascii() && has_any(&NON_BREAKING);
         if !may_have_escape {
@@ -87,7 +91,10 @@ impl UnescapedText {
         let mut rest = original;
         while let Some(first) = rest.chars().next() {
             let offset = (original.len() - rest.len()) as u32;
-            if let Some(after) = skip_colour(rest).or_else(|| skip_highlight(&text, rest)) {
+            if let Some(after) = skip_colour(rest)
+                .or_else(|| skip_soft_break(rest))
+                .or_else(|| skip_highlight(&text, rest))
+            {
                 rest = after;
                 continue;
             }
@@ -101,6 +108,7 @@ impl UnescapedText {
                 '\\' if !original[..offset as usize].ends_with('\\') => take_backslash_escape(rest),
                 '%' => take_encoded_bytes(rest, |text| text.strip_prefix('%')),
                 '&' => take_entity(rest),
+                '=' => take_mail_letter(rest),
                 _ => None,
             };
             let (sign, after) = escape.unwrap_or((first, &rest[first.len_utf8()..]));
@@ -138,6 +146,24 @@ fn skip_colour(text: &str) -> Option<&str> {
     parameters
         .trim_start_matches(|sign: char| sign.is_ascii_digit() || sign == ';')
         .strip_prefix(['m', 'K'])
+}
+
+fn has_mail_escape(text: &str) -> bool {
+    skip_soft_break(text).is_some() || take_mail_letter(text).is_some()
+}
+
+/// Skips the line break with which quoted-printable divides a long line, even inside a word.
+fn skip_soft_break(text: &str) -> Option<&str> {
+    text.strip_prefix("=\r\n").or_else(|| text.strip_prefix("=\n"))
+}
+
+/// Takes a letter outside ASCII in quoted-printable. In `pulse=72` and `code=E11`, the sign begins no escape.
+fn take_mail_letter(text: &str) -> Option<(char, &str)> {
+    let (letter, rest) = take_encoded_bytes(text, |text| skip_soft_break(text).unwrap_or(text).strip_prefix('='))?;
+    let escape = &text[..text.len() - rest.len()];
+    let may_be_code = escape.contains(char::is_lowercase)
+        || escape.len() == "=XX".len() && rest.starts_with(|sign: char| sign.is_ascii_digit());
+    (!letter.is_ascii() && !may_be_code).then_some((letter, rest))
 }
 
 fn take_hex(text: &str, digit_count: usize) -> Option<(u32, &str)> {

@@ -60,6 +60,8 @@ pub enum Evidence {
     Staff,
     /// The rules state that the request returns neither people nor their things, so that the id means nothing.
     Nobody,
+    /// The request has asked for accounts, which can be the staff's or the people's own, so that the id means nothing.
+    Accounts,
     /// The request has SQL whose `id` may be that of another table, so that the id means nothing.
     OtherTable,
     /// The request has SQL whose rows have the columns of two people, so that the id means nothing.

@@ -57,6 +57,8 @@ pub enum NoticeKind {
     TwoIds,
     /// The record has the `id` of two tables, and either could be the person's.
     JoinedIds,
+    /// The record is an account, whose `id` may be a patient's or an employee's.
+    Account,
     /// The record has an `id` beside this field, and the rules do not say whether such a record is a person's.
     UnknownForm,
     /// The `id` in this member was taken for a person's, although the rules do not say so.
@@ -85,6 +87,7 @@ impl NoticeKind {
                 | Self::NoPersonField
                 | Self::TwoIds
                 | Self::JoinedIds
+                | Self::Account
                 | Self::UnknownForm
         )
     }
@@ -145,6 +148,10 @@ impl NoticeKind {
             Self::JoinedIds => {
                 "left out records that have the ids of two tables, because it is unclear which is the person's; select \
                  that as patient_id, beside"
+            }
+            Self::Account => {
+                "left out accounts, which may be the patients' or the staff's; state \"people\" or \"nobody\" for their path or \
+                 tool under [sources] in the rules, to say whose is their"
             }
             Self::UnknownForm => {
                 "left out records whose 'id' may be a person's or a thing's, because neither person_record nor other_records \

@@ -124,13 +124,15 @@ impl<'a> Planner<'a> {
             return None;
         }
         // An erasure depends on this, so it holds for the sets of earlier releases too.
-        let is_unclear = match self.requested_people.as_ref().map(|request| request.evidence) {
-            Some(Evidence::OtherTable) => fields.has_only_plain_id() && !fields.own_ids.is_empty(),
-            Some(Evidence::MixedRows) => fields.first_rule().is_some(),
-            _ => false,
+        let has_plain_id = fields.has_only_plain_id() && !fields.own_ids.is_empty();
+        let doubt = match self.requested_people.as_ref().map(|request| request.evidence) {
+            Some(Evidence::Accounts) if has_plain_id => Some(NoticeKind::Account),
+            Some(Evidence::OtherTable) if has_plain_id => Some(NoticeKind::JoinedIds),
+            Some(Evidence::MixedRows) if fields.first_rule().is_some() => Some(NoticeKind::JoinedIds),
+            _ => None,
         };
-        if is_unclear && !is_owned {
-            self.leave_out(NoticeKind::JoinedIds, "id");
+        if let Some(reason) = doubt.filter(|_| !is_owned) {
+            self.leave_out(reason, "id");
             return None;
         }
         // An appointment has its patient's name, but an id of its own.

@@ -370,6 +370,7 @@ impl Tokenizer {
                         | Evidence::People
                         | Evidence::Staff
                         | Evidence::Nobody
+                        | Evidence::Accounts
                         | Evidence::OtherTable
                         | Evidence::MixedRows
                         | Evidence::SeparateQueries

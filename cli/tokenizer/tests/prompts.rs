@@ -336,3 +336,17 @@ fn an_address_that_is_made_of_a_token_stays_and_a_number_in_a_setting_does_not()
     let sent = prompt::rewrite(&request, &mut |text| Ok(run.prompt(text))).unwrap();
     assert!(!sent.contains("123456789") && sent.contains(":100"), "{sent}");
 }
+
+#[test]
+fn a_name_in_quoted_printable_mail_is_replaced() {
+    let mut run = Run::new("id=person; name=name");
+    run.json(&json!({"id": 1, "name": "Jürgen Müller"}));
+    for name in [
+        "J=C3=BCrgen M=C3=BCller",
+        "J=FCrgen M=FCl=\r\nler",
+        "J=C3=\n=BCrgen Müller",
+    ] {
+        let shown = ask(&mut run, &format!("Dear {name}, pulse=72 and code=E11"));
+        assert_eq!(blank(&shown), "Dear _, pulse=72 and code=E11");
+    }
+}

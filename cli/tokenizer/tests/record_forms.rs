@@ -245,3 +245,12 @@ fn a_generated_key_does_not_take_the_place_of_the_id_in_the_sample() {
     );
     assert_eq!(run.json(&json!({"_id": 3, "code": "B20"}))["code"], "B20");
 }
+
+#[test]
+fn the_contacts_in_a_sample_do_not_shape_a_persons_record() {
+    let rules = rules_for(json!([
+        {"id": 1, "name": "Ann Lee", "dob": "1980-05-15"},
+        {"id": 4, "patient_id": 1, "full_name": "Bob Lee", "phone": "617-555-0142"},
+    ]));
+    assert_eq!(rules.record_forms.person.names(), ["dob", "name"]);
+}

@@ -334,6 +334,14 @@ fn an_operator_in_a_path_or_beside_a_filter_can_select_other_people() {
         in_form(form, path, &Rules::default(), &mut ids);
         assert_eq!(ids.join(" "), expected, "{path}?{form}");
     }
+    let (rules, mut ids) = (Rules::parse("[fields]\nchart_no = 'person'").unwrap(), Vec::new());
+    in_form(
+        "chartNo=7",
+        "/visits/search/findByStatusAndChartNoNot",
+        &rules,
+        &mut ids,
+    );
+    assert_eq!(ids, ["7", OTHER_PEOPLE]);
 }
 
 #[test]
