@@ -38,16 +38,18 @@ KINDS_BY_TYPE = {
 # The first pattern that matches the whole path of an element decides.
 KINDS_BY_PATH = {
     r"\w+\.birthDate": "birthday",
-    r"HumanName\.(text|family|given)": "name",
+    r"HumanName\.(text|family|given)|FamilyMemberHistory\.name": "name",
     r"Address\.(city|district|postalCode)|HumanName\.(prefix|suffix)|Location\.position": "none",
     # Anybody can look these up, and tell from their stand-ins how far the patient's dates are moved.
     r"Immunization\.(expirationDate|education\.publicationDate)": "none",
     r"Device\.(expiration|manufacture)Date|Substance\.instance\.expiry": "none",
+    # After an import, all patients have the same day here, which would reveal each one's shift.
+    r"Meta\.lastUpdated": "none",
     # A free slot keeps its real time, which would reveal the shift of its appointment.
     r"Appointment\.slot": "none",
     r"(Endpoint|Subscription\.channel)\.header|VerificationResult\..*Certificate": "none",
     r"Address\.(text|line)|ContactPoint\.value|Reference\.display|Annotation\.authorString|\w+\.publisher": "alias",
-    r"(Account|AuditEvent\.\w+|CareTeam|ContactDetail|Contract|Contributor|FamilyMemberHistory|Group)\.name": "alias",
+    r"(Account|AuditEvent\.\w+|CareTeam|ContactDetail|Contract|Contributor|Group)\.name": "alias",
     r"Location\.(name|alias)|Contract\.alias|TestReport\.tester|NamingSystem\.responsible": "alias",
     r"Reference\.reference|Bundle\.entry\.(fullUrl|request\.url|response\.location)": "reference",
     r"Bundle\.entry\.request\.ifNoneExist": "query",

@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use symbolon_cli_common::failure::{Error, local, usage};
-use symbolon_cli_common::output::{format_count, say};
+use symbolon_cli_common::output::{format_count, printable, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::Client;
 use symbolon_client::renewal::Schedule;
@@ -137,6 +137,13 @@ async fn hide_files(hide: &Hide, session: &Session) -> Result<(), Error> {
         }
     }
     session.report_notices();
+    for field in session.tokenizer.lock().fields_with_common_day().map(printable) {
+        say(&format!(
+            "warning: most people have the same day in {field}, so its moved dates reveal their real birthdays and other dates. \
+             To prevent that: symbolon data add {} --replace --rule '{field}=remove'",
+            hide.name
+        ));
+    }
     if tally.has_erased_people {
         say("note: the records of erased people were left out");
     }

@@ -49,6 +49,7 @@ pub use origin::{Origin, SharedStandIns};
 pub use people::read_key;
 pub use prompts::PromptFilter;
 pub use related_ids::{RELATION_VALUE, is_relation};
+pub use replaced_members::has_writing_name;
 pub use rule_set::{KeySummary, RuleSet, is_hidden_metadata, read_attached_rule_set, rekey};
 pub use rule_set_folders::RuleSetFolders;
 pub use session::{Session, SessionOptions, TokenizedValues};

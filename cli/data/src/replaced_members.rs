@@ -10,7 +10,7 @@ use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{FIELD_GROUPS, Loss, Rules, Tokenizer, field_words, find_tokens};
 
 use crate::fhir_patches::element_replaced_by;
-use crate::named_people::{compile, has_things};
+use crate::named_people::{compile, has_things, resembles_storing};
 use crate::write_conditions::has_conditions;
 use crate::written_dates::{only_finds_records, procedure_of};
 use crate::written_paths::{field_in_path, last_name_in};
@@ -31,6 +31,33 @@ pub(crate) fn may_update(subject: &str) -> bool {
             true => has_id(last_segment) || ends_with_id_of_record(subject),
             false => !has_word(&CREATING_WORDS),
         }
+}
+
+/// Returns whether the name of a `tool` says that it writes. Its first verb decides, as in `get_value_set`.
+pub fn has_writing_name(tool: &str) -> bool {
+    const READING_WORDS: [&str; 8] = ["count", "fetch", "find", "get", "list", "query", "read", "search"];
+    const OTHER_WRITING_WORDS: [&str; 5] = ["delete", "overwrite", "remove", "store", "write"];
+    /// These are verbs only at the start.
+    const NOUNS: [&str; 3] = ["book", "new", "set"];
+    let words = field_words(tool);
+    let verbs = words
+        .iter()
+        .enumerate()
+        .filter(|(position, word)| *position == 0 || !NOUNS.contains(&word.as_str()));
+    let mut verbs = verbs
+        .map(|(_, word)| word.as_str())
+        .take_while(|word| !READING_WORDS.contains(word));
+    verbs.any(|word| {
+        CREATING_WORDS.contains(&word) || UPDATING_WORDS.contains(&word) || OTHER_WRITING_WORDS.contains(&word)
+    })
+}
+
+/// Returns whether `text` is SQL that deletes a row before it inserts one with the same key.
+pub(crate) fn is_replacing_statement(text: &str) -> bool {
+    static VERB: LazyLock<Regex> = LazyLock::new(|| {
+        compile(r"(?i-u)(?:^|[;)/\n]|\binsert\s+or\s)\s*replace\s+(?:(?:delayed|low_priority)\s+)?into\s")
+    });
+    VERB.is_match(text) && resembles_storing(text)
 }
 
 /// Returns whether a `segment` of a path is like `7`, `P1001`, `Patients(7)` or a token, and not like `R4` or `icd10`.
@@ -183,17 +210,13 @@ pub(crate) fn find_incomplete_object<'v>(path: &str, body: &'v Value, tokenizer:
                         .concat()
                         .contains(field_words(name).concat().trim_end_matches('y')))
     };
+    let is_incomplete = |name: &str| !has_fields_of_record(name) && loss_of(name, tokenizer) == Some(Loss::Members);
     let mut stored_members = members
         .iter()
-        .filter(|(name, _)| !has_conditions(name) && !ADDING_OPERATORS.contains(&&**name));
+        .filter(|(name, _)| !is_condition(name) && !ADDING_OPERATORS.contains(&&**name));
     stored_members.find_map(|(name, value)| match value {
-        Value::Object(inner)
-            if !inner.iter().all(is_operator)
-                && !has_fields_of_record(name)
-                && loss_of(name, tokenizer) == Some(Loss::Members) =>
-        {
-            Some(&**name)
-        }
+        Value::Object(inner) if !inner.iter().all(is_operator) && is_incomplete(name) => Some(&**name),
+        Value::Scalar(_) => parents_in_form(name).find(|parent| is_incomplete(parent)),
         _ => find_incomplete_object(path, value, tokenizer),
     })
 }
@@ -255,7 +278,7 @@ fn find_incomplete_member<'v>(body: &'v Value, tokenizer: &Tokenizer) -> Option<
     let path = body.member("path").and_then(Value::as_text);
     let is_in_member = matches!(operation, Some("add" | "replace" | "test"))
         && path.is_some_and(|path| path != "/" && find_tokens(path).next().is_none());
-    let mut stored_members = members.iter().filter(|(name, _)| !has_conditions(name));
+    let mut stored_members = members.iter().filter(|(name, _)| !is_condition(name));
     stored_members.find_map(|(name, value)| match (name.as_str(), value) {
         // A FHIRPath Patch has its path in a `valueString`.
         ("from" | "path" | "valueString", Value::Scalar(path)) => member_in(path.as_str()),
@@ -265,15 +288,33 @@ fn find_incomplete_member<'v>(body: &'v Value, tokenizer: &Tokenizer) -> Option<
             name.or(shortened_list_in(path, tokenizer))
                 .or_else(|| find_incomplete_member(value, tokenizer))
         }),
-        ("$push" | "$addToSet", _) => None,
+        ("$push" | "$addToSet" | "$pull", _) => None,
         // The path of the operation says what its value replaces.
         ("value", _) if is_in_member => None,
         (name, value) if replaces_member(value) && is_lost(name, Some(value)) => Some(name),
+        // A form repeats the name for each item, and some APIs accept one item as a list. FHIR does neither.
+        (name, Value::Scalar(_))
+            if !tokenizer.rules().writes_fhir()
+                && !name.contains(['.', '/'])
+                && loss_of(last_name_in(name), tokenizer) > Some(Loss::Members) =>
+        {
+            Some(last_name_in(name))
+        }
         (name, _) if let Some(list) = list_in_form(name).filter(|list| loss_of(list, tokenizer).is_some()) => {
             Some(list)
         }
         _ => find_incomplete_member(value, tokenizer),
     })
+}
+
+/// Returns whether a member, or a parameter such as `where[ward]`, only selects records.
+fn is_condition(name: &str) -> bool {
+    has_conditions(name.split_once('[').map_or(name, |(first, _)| first))
+}
+
+/// Returns the `patient` and the `home` of `patient[home][city]`, with which a form sends an object.
+fn parents_in_form(name: &str) -> impl Iterator<Item = &str> {
+    name.rsplit('[').skip(1).map(|parent| parent.trim_end_matches(']'))
 }
 
 /// Returns the `drugs` of `drugs[0][dose]` or `patient[drugs][]`, with which a form sends a whole list.
@@ -363,6 +404,18 @@ fn shortened_list_in<'p>(path: &'p str, tokenizer: &Tokenizer) -> Option<&'p str
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_first_verb_of_a_tool_says_whether_it_writes() {
+        assert_eq!(
+            ["patient_update_patients__id__patch", "setStatus", "add_note"].map(has_writing_name),
+            [true; 3]
+        );
+        assert_eq!(
+            ["get_last_update", "expand_value_set", "visits"].map(has_writing_name),
+            [false; 3]
+        );
+    }
 
     #[test]
     fn only_some_posts_and_tools_create_a_record() {

@@ -167,7 +167,7 @@ impl Session {
             KeyVersion::Two if found.has_unlisted_replacement || found.has_whole_record && !found.is_replaceable => {
                 Err(usage(format!(
                     "this write replaces a whole record, so it would delete the real dates and the fields that the rules remove; change \
-                     single fields with PATCH, or if it loses nothing, the user can list its path or its tool at the top of the rules of {}, \
+                     single fields with PATCH or UPDATE, or if it loses nothing, the user can list its path or its tool at the top of the rules of {}, \
                      as in may_replace = [\"/visits/*/status\"]",
                     self.rule_set()
                 )))

@@ -214,9 +214,25 @@ fn without_operator(name: &str) -> &str {
         .map_or(name, |(field, _)| field)
 }
 
-/// Returns the date of an object with the members `year`, `month` and `day`.
-pub(crate) fn date_in_parts(object: &Value) -> Option<String> {
-    date_of(["year", "month", "day"].map(|name| object.member(name)))
+/// Returns the dates in members such as `year`, `month` and `day`, each with the rest of those names, as the `dob` of `dob_year`.
+pub(crate) fn dates_in_parts(members: &[(String, Value)]) -> Vec<(String, String)> {
+    const PARTS: [&str; 3] = ["year", "month", "day"];
+    let mut parts_by_field: BTreeMap<String, [Option<&Value>; 3]> = BTreeMap::new();
+    for (name, value) in members {
+        let words = field_words(name);
+        let (own_words, others): (Vec<&str>, Vec<&str>) =
+            words.iter().map(String::as_str).partition(|word| PARTS.contains(word));
+        if let [word] = *own_words {
+            let parts = parts_by_field.entry(others.join("_")).or_default();
+            for (part, _) in parts.iter_mut().zip(PARTS).filter(|(_, part)| *part == word) {
+                *part = Some(value);
+            }
+        }
+    }
+    let dates = parts_by_field
+        .into_iter()
+        .filter_map(|(field, parts)| Some((field, date_of(parts)?)));
+    dates.collect()
 }
 
 /// Returns the date of a list such as `[2026, 3, 1]`, as Jackson writes it. A time of day can follow.

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use symbolon_cli_common::json::Members;
-use symbolon_data::{Origin, Session, SharedStandIns, TokenizedValues, has_writing_method};
+use symbolon_data::{Origin, Session, SharedStandIns, TokenizedValues, has_writing_method, has_writing_name};
 use symbolon_tokenizer::{Rules, python};
 use tokio::runtime::Handle;
 
@@ -172,7 +172,8 @@ impl ToolDataFilter {
             ));
         }
         let is_listed = declares_writes.is_none() && !has_only_query(arguments) && self.session.with_rules(may_write);
-        if declares_writes == Some(true) || has_write || is_listed {
+        let may_be_write = declares_writes.is_none() && !has_only_query(arguments) && has_writing_name(tool);
+        if declares_writes == Some(true) || has_write || is_listed || may_be_write {
             self.session
                 .check_write(&origin)
                 .map_err(|error| error.message.clone())?;

@@ -272,6 +272,11 @@ pub(crate) struct Field {
 }
 
 impl Field {
+    /// Returns whether this is the `name` of a `FamilyMemberHistory`. No other element of that name has a person's.
+    pub(crate) fn is_name_in_family_history(&self) -> bool {
+        self.is_fhir && self.kind == Kind::Name && self.is_about_other && self.rule.field == "name"
+    }
+
     /// Returns whether the field is the `display` of a FHIR reference.
     pub(crate) fn is_display(&self) -> bool {
         self.is_fhir && self.kind == Kind::Alias && self.rule.field.ends_with("display")

@@ -42,7 +42,7 @@ pub(crate) struct KnownPerson {
     pub(crate) values: Vec<(ValueClass, String)>,
     pub(crate) has_given_name: bool,
     pub(crate) has_family_name: bool,
-    /// Whether there were too many names, as when all guests of a shop have one id.
+    /// Whether there were too many names, as when all guests of a shop have one id, or one was damaged.
     pub(crate) has_lost_name: bool,
     /// Whether the person was erased or denied.
     pub(crate) is_withheld: bool,
@@ -115,6 +115,7 @@ impl KnownPerson {
         if is_placeholder(&entry.1, class == ValueClass::Name) || ["N/A", "NMN", "NMI"].contains(&value) {
             return false;
         }
+        self.has_lost_name |= class == ValueClass::Name && has_lost_letter(value);
         let (count_max, lasting_count) = match class {
             ValueClass::Guess(_) => (GUESSES_MAX, 0),
             _ => (VALUES_MAX, LASTING_VALUES),
@@ -260,4 +261,12 @@ pub(crate) fn is_code_or_date(name: &str) -> bool {
 
 pub(crate) fn is_initial(name: &str) -> bool {
     name.trim_end_matches('.').chars().nth(1).is_none() && !name.contains(is_unspaced)
+}
+
+/// Returns whether `name` is like `Mu?oz`, because a program could not encode one of its letters.
+fn has_lost_letter(name: &str) -> bool {
+    let mut marks = name.match_indices(['?', '\u{fffd}']);
+    marks.any(|(start, mark)| {
+        name[..start].ends_with(char::is_alphabetic) || name[start + mark.len()..].starts_with(char::is_alphabetic)
+    })
 }

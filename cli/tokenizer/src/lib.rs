@@ -9,6 +9,7 @@
 
 mod birthdays;
 mod captions;
+mod common_days;
 mod csv;
 mod date_guess;
 mod dates;

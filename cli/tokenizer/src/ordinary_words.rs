@@ -149,6 +149,31 @@ pub(crate) fn is_placeholder(value: &str, is_name: bool) -> bool {
         || !is_name && is_description(value)
 }
 
+/// Returns the `Dora Dune` of `Maternal Aunt Dora Dune`.
+pub(crate) fn without_relationship(name: &str) -> &str {
+    const WORDS: &str = "aunt child cousin grandfather grandma grandmother grandpa great half maternal my nephew niece \
+                         older paternal sibling son twin uncle younger";
+    let is_relationship = |word: &&str| {
+        let word = word.trim_end_matches([' ', ',', ':', '-']);
+        WORDS
+            .split(' ')
+            .chain(RELATIONSHIPS)
+            .any(|other| other.eq_ignore_ascii_case(word))
+    };
+    let length: usize = name
+        .split_inclusive([' ', '-'])
+        .take_while(is_relationship)
+        .map(str::len)
+        .sum();
+    &name[length..]
+}
+
+/// Returns whether each word of `name` begins with a capital, apart from those like "van".
+pub(crate) fn is_capitalized(name: &str) -> bool {
+    name.split(' ')
+        .all(|word| !word.starts_with(char::is_lowercase) || PARTICLES.contains(&word))
+}
+
 /// Returns whether a field for a contact's name has a `value` like "Unable To Obtain", "Lives Alone" or "No Family".
 pub(crate) fn is_remark(value: &str) -> bool {
     const WORDS: &str = "adult alone as asked at away brother chart declined divorced family friend in law lives married neighbor \

@@ -398,7 +398,8 @@ fn is_unmistakable(number: &str) -> bool {
     let digit_count = digits_of(number).len();
     digit_count >= 9 && PHONE.is_match(number) && !number.split([' ', '-']).all(is_round)
         || groups().map(str::len).eq([3, 2, 4])
-        || digit_count >= 13 && !number.starts_with('+') && is_valid_card(number)
+        // One in ten long codes has a card's check digit by chance, but none is written in groups.
+        || digit_count >= 13 && digit_count < number.len() && !number.starts_with('+') && is_valid_card(number)
 }
 
 fn is_time(digits: &str) -> bool {

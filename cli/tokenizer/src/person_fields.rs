@@ -421,6 +421,10 @@ fn with_word_for_person_first(name: &str) -> Cow<'_, str> {
         .next()
         .filter(|column| column.len() < name.len() && precedes_person(column))
         .unwrap_or(name);
+    // Django joins the names of a lookup with two underscores.
+    let name = name
+        .rfind("__patient")
+        .map_or(name, |start| &name[start + "__".len()..]);
     let name = without_key_word(
         name.rsplit_once('.')
             .map_or(name, |(_, column)| if column.len() > 3 { column } else { name }),

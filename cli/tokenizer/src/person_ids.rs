@@ -371,6 +371,15 @@ fn id_in_spreadsheet(text: &str) -> Option<&str> {
         .filter(|id| !id.is_empty())
 }
 
+/// Returns the id inside JSON's `"7"`, Python's `b'7'`, or the `7^^^HOSP^MR` of HL7 version 2.
+fn id_in_literal(text: &str) -> Option<&str> {
+    let between = |start: &str, end: char| text.strip_prefix(start)?.strip_suffix(end);
+    let id = between("\"", '"')
+        .or_else(|| between("b'", '\''))
+        .or_else(|| Some(text.split_once("^^^")?.0));
+    id.filter(|id| !id.is_empty())
+}
+
 /// Returns the spelling that all spellings of `id` have in common, unless that is `id` itself.
 pub fn usual_spelling(id: &str) -> Option<String> {
     static UUID: LazyLock<Regex> = LazyLock::new(|| {
@@ -390,6 +399,7 @@ pub fn usual_spelling(id: &str) -> Option<String> {
         .or_else(|| Some(split_longer_link(id).filter(|(start, _)| !has_id_of_person(start))?.1))
         .or_else(|| id_in_spreadsheet(id))
         .or_else(|| id_in_constructor(id))
+        .or_else(|| id_in_literal(id))
         .unwrap_or(id);
     let id = [".html", ".xml"]
         .iter()

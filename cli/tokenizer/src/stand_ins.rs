@@ -471,7 +471,12 @@ impl<'a> StandInWriter<'a> {
                 {
                     self.tokenizer.notices.add(NoticeKind::PartialDate, &field.rule.field);
                 }
-                shift.apply_to_text(value, field.rule.date_format.as_deref(), person, version)?
+                let moved = shift.apply_to_text(value, field.rule.date_format.as_deref(), person, version)?;
+                // A year or a month says little about the shift.
+                if shift == Shift::Earlier && moved != value && value.len() > "2026-03".len() {
+                    self.tokenizer.common_days.add(&field.rule.field, value, person.token());
+                }
+                moved
             }
             // These had no person in earlier releases, and keep their tokens.
             Kind::Name | Kind::Alias if field.has_inferred_person && version == KeyVersion::One => {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use symbolon_crypto::secret::Secret;
 
 use crate::Error;
+use crate::common_days::CommonDays;
 use crate::dates::Shift;
 use crate::document::{Document, Field, Layout, Part};
 use crate::echoes::{Echoes, OpenRequest, RestoredValue};
@@ -24,7 +25,7 @@ use crate::name_owners::NamePart;
 use crate::nearby_values::EarlierNames;
 use crate::notices::{Notice, NoticeKind, Notices};
 use crate::numbers::digits_of;
-use crate::ordinary_words::without_words_for_places;
+use crate::ordinary_words::{is_capitalized, without_relationship, without_words_for_places};
 use crate::person_fields::is_named_id;
 use crate::person_ids::{is_person_id, is_random_id, usual_spelling};
 use crate::planner::Planner;
@@ -155,6 +156,7 @@ pub struct Tokenizer {
     pub(crate) echoes: Echoes,
     pub(crate) moved_dates: MovedDates,
     pub(crate) shown_dates: ShownDates,
+    pub(crate) common_days: CommonDays,
     pub(crate) incomplete_members: IncompleteMembers,
     /// The people whom the earlier texts of the current prompt have named.
     pub(crate) earlier_names: EarlierNames,
@@ -190,6 +192,7 @@ impl Tokenizer {
             echoes: Echoes::default(),
             moved_dates: MovedDates::new(),
             shown_dates: ShownDates::new(),
+            common_days: CommonDays::default(),
             incomplete_members: IncompleteMembers::new(),
             earlier_names: EarlierNames::default(),
             notices: Notices::new(serves_prompts),
@@ -252,7 +255,12 @@ impl Tokenizer {
         fields.map(|(field, counts)| (field.as_str(), *counts))
     }
 
-    /// Starts those counts again.
+    /// Returns the fields of dates in which most people have the same day, which reveals how far their dates are moved.
+    pub fn fields_with_common_day(&self) -> impl Iterator<Item = &str> {
+        self.common_days.fields()
+    }
+
+    /// Starts the counts of forms again.
     pub fn reset_form_counts(&mut self) {
         self.form_counts.clear();
     }
@@ -645,6 +653,10 @@ impl Tokenizer {
             // R writes NA for a missing value, but Na is a surname too.
             Kind::Name if value == "NA" && field.rule.name_part != Some(NamePart::Family) => return None,
             Kind::Name if field.names_thing && !field.is_fhir => return None,
+            // A family's history can describe a relative instead, as "sister with asthma" does.
+            Kind::Name if field.is_name_in_family_history() && !is_capitalized(searched_part(field)) => {
+                (!is_word()).then_some(ValueClass::Alias)?
+            }
             Kind::Alias
                 if field.is_display() && field.thing_class.is_some() && without_words_for_places(value).is_empty() =>
             {
@@ -710,6 +722,9 @@ fn is_key_of_lookup(field: &str) -> bool {
 /// Returns the part of a value that is looked for in text. A reference can describe its patient, as in `Ann Lee with asthma`.
 fn searched_part(field: &Field) -> &str {
     let value = field.value.canonical();
+    if field.is_name_in_family_history() {
+        return without_relationship(value);
+    }
     if !field.is_display() || field.referenced_patient.is_none() {
         return value;
     }

@@ -50,7 +50,7 @@ pub(crate) fn other_forms(class: ValueClass, value: &str) -> Vec<String> {
     forms
 }
 
-/// Returns what a field says if its `value` has escapes, underscores in place of spaces, or JSON.
+/// Returns what a field says if its `value` has escapes, another encoding, underscores in place of spaces, or JSON.
 fn contents_of(class: ValueClass, value: &str) -> Vec<String> {
     const JSON_BYTES_MAX: usize = 4096;
     fn add_texts(value: &Value, texts: &mut Vec<String>) {
@@ -77,6 +77,13 @@ fn contents_of(class: ValueClass, value: &str) -> Vec<String> {
         && let Ok(document) = Value::parse(value)
     {
         add_texts(&document, &mut contents);
+    }
+    // UTF-8 can have been read as Windows-1252.
+    if !value.is_ascii()
+        && let (bytes, _, false) = encoding_rs::WINDOWS_1252.encode(value)
+        && let Ok(text) = str::from_utf8(&bytes)
+    {
+        contents.push(text.to_owned());
     }
     if class.is_name() && value.contains('_') {
         contents.push(value.replace('_', " "));

@@ -346,7 +346,15 @@ fn a_doubt_about_whose_record_it_is_does_not_show_an_erased_person() {
             "{input}"
         );
     }
-    assert_eq!(usual_spelling("'7'").as_deref(), Some("7"));
+    for spelling in ["'7'", "\"7\"", "b'7'", "7^^^HOSP^MR"] {
+        assert_eq!(usual_spelling(spelling).as_deref(), Some("7"));
+    }
+    for column in ["visit__patient_id", "lab__visit__patient__id"] {
+        let row = json!({column: 7, "code": "B20"}).to_string();
+        assert!(
+            !run_with(fields, &["8"]).hide(&row).contains("B20") && run_with(fields, &["7"]).hide(&row).contains("B20")
+        );
+    }
     assert_eq!(unpadded_spelling("=\"00A1017\"").as_deref(), Some("A1017"));
 }
 

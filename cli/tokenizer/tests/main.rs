@@ -31,6 +31,7 @@ mod record_forms;
 mod requests;
 mod responses;
 mod revealed_files;
+mod revealing_values;
 mod spellings;
 mod spread_values;
 

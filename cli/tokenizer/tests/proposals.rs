@@ -205,6 +205,15 @@ fn the_day_of_an_export_gets_no_rule() {
         propose(&format!("mrn,seen,loaded\n{rows}")),
         "mrn=person; seen=date; loaded=?"
     );
+    assert!(propose(&format!("mrn,seen,etl_date\n{rows}29,2026-01-01,2026-03-02 10:00\n")).ends_with("etl_date=?"));
+}
+
+#[test]
+fn the_id_of_a_family_is_questioned_but_a_repeated_member_is_not() {
+    let claims = "member_id,name,dob\n1,Ann Lee,1980-05-15\n2,Cy Day,1982-05-15\n2,Cy Day,1982-05-15\n";
+    assert_eq!(propose(&format!("{claims}1,Bob Lee,1981-05-15\n")), "member_id?");
+    assert!(propose(&format!("{claims}1,Ann Fox,1980-05-15\n")).starts_with("member_id=person"));
+    assert_eq!(propose(r#"{"mrn":"a1","mrn":"a1"}"#), "mrn=person");
 }
 
 #[test]

@@ -39,12 +39,13 @@ const SYNTAX_WORDS: [&str; 22] = [
     "value",
 ];
 /// The signs with which other syntaxes widen a filter, and the words for them.
-const OPERATOR_SIGNS: [(&str, &str); 13] = [
+const OPERATOR_SIGNS: [(&str, &str); 14] = [
     ("^ORDERBY", " "),
     ("||$", " $"),
     ("$eq||", "$eq "),
     ("$in||", "$in "),
     ("||", " or "),
+    (" | ", " or "),
     ("^OR", " or "),
     ("^NQ", " or "),
     ("~or", " or "),
@@ -137,7 +138,8 @@ pub(super) fn in_filter(filter: &str, subject: &str, rules: &Rules, ids: &mut Ve
     );
 }
 
-/// Returns whether a term such as `patient_id:7` has a neighbour without an `AND` between them. Lucene takes that for "or".
+/// Returns whether a term such as `patient_id:7` has a neighbour without an `AND` between them. Lucene takes a space
+/// for "or", and others a comma.
 fn has_optional_term(filter: &str, is_person: impl Fn(&str) -> bool) -> bool {
     let names_person = |term: &str| {
         let parts = term.trim_start_matches('(').split_once(':');
@@ -145,8 +147,8 @@ fn has_optional_term(filter: &str, is_person: impl Fn(&str) -> bool) -> bool {
     };
     let is_and = |term: &str| term == "AND" || term == "&&";
     let terms: Vec<&str> = filter
-        .split_whitespace()
-        .filter(|term| !["(", ")"].contains(term))
+        .split(|sign: char| sign.is_whitespace() || sign == ',')
+        .filter(|term| !["", "(", ")"].contains(term))
         .collect();
     // JSON and GraphQL have colons too.
     !filter.contains(['{', '='])
@@ -201,6 +203,7 @@ mod tests {
         for (filter, is_optional) in [
             ("patient_id:7 code:B20", true),
             ("fever (patient_id:7)", true),
+            ("patient_id:7,code:B20", true),
             ("( patient_id:7 )", false),
             ("patient_id:7 AND day:[a TO b]", false),
             ("+patient_id:7 code:B20", false),

@@ -52,6 +52,8 @@ pub(crate) const OTHER_PEOPLE: &str = "";
 
 /// The members whose conditions hold for only a part of the response.
 const PARTIAL_QUERIES: [&str; 4] = ["aggs", "aggregations", "anyOf", "facet"];
+/// The names of the settings that say how a field is compared with its value.
+const OPERATOR_NAMES: [&str; 6] = ["comparator", "comparison", "lookup", "modifier", "op", "operator"];
 /// The members that have the requests of a batch.
 const BATCH_NAMES: [&str; 4] = ["requests", "batch", "batchRequests", "compositeRequest"];
 
@@ -249,10 +251,12 @@ fn is_word_for_order(name: &str) -> bool {
 
 /// Returns whether a member of a condition names an operator other than equality, as `"matchMode": "notEquals"` does.
 fn is_other_operator((name, value): &(String, Value)) -> bool {
-    let is_equality =
-        |text: &str| ["=", "==", "eq", "equal", "equals", "in", "is"].contains(&&*text.to_ascii_lowercase());
-    ["type", "matchMode", "operator", "op", "condition"].contains(&name.as_str())
+    (["type", "matchMode", "condition"].contains(&name.as_str()) || OPERATOR_NAMES.contains(&name.as_str()))
         && value.as_text().is_some_and(|text| !is_equality(text))
+}
+
+fn is_equality(operator: &str) -> bool {
+    ["=", "==", "eq", "equal", "equals", "exact", "in", "is"].contains(&&*operator.to_ascii_lowercase())
 }
 
 /// Returns `text` with the values of OData's parameter aliases, as in `$filter=patient_id eq @p&@p=7`.
@@ -315,7 +319,7 @@ pub(crate) fn subject_of_batch(body: &Value) -> Option<&str> {
 
 /// Returns whether a parameter or a member such as `operator=or` makes the conditions beside it select other people too.
 fn is_widening_setting(name: &str, value: &str) -> bool {
-    const SETTINGS: [&str; 8] = [
+    const SETTINGS: [&str; 9] = [
         "op",
         "operator",
         "m",
@@ -323,6 +327,7 @@ fn is_widening_setting(name: &str, value: &str) -> bool {
         "logic",
         "combinator",
         "conjunction",
+        "junction",
         "satisfy",
     ];
     let words = field_words(name);
@@ -337,6 +342,10 @@ fn is_widening_setting(name: &str, value: &str) -> bool {
                     || rest.iter().all(|word| is_syntax(word))) =>
         {
             true
+        }
+        // Any operator for a person's id that is not known to be equality may select others.
+        [field @ .., last] if OPERATOR_NAMES.contains(&&**last) && field.iter().any(|word| precedes_person(word)) => {
+            !is_equality(value)
         }
         [word] if ["exclude", "invert", "negate", "omit"].contains(&&**word) => ["1", "true"].contains(&value),
         [word] if word == "include" => includes_others(value),
@@ -373,16 +382,22 @@ fn add_all(named: Vec<String>, is_widened: bool, ids: &mut Vec<String>) {
 pub(crate) fn in_json(json: &Value, subject: &str, rules: &Rules, ids: &mut Vec<String>) {
     fn walk(value: &Value, [parent, name]: [&str; 2], rules: &Rules, ids: &mut Vec<String>) {
         match value {
-            Value::Scalar(id) if names_people(name, parent, rules) => add(id.canonical(), ids),
+            Value::Scalar(id)
+                if names_people(name, parent, rules) && !is_about_request(name, id.canonical(), rules) =>
+            {
+                add(id.canonical(), ids)
+            }
             Value::Array(items) => items.iter().for_each(|item| walk(item, [parent, name], rules, ids)),
             Value::Object(members) => {
                 let object = value;
                 let is_in_batch = BATCH_NAMES.contains(&name);
                 // In a body that is sent to a path, a whole URL is more likely a value than an address to fetch.
                 let are_arguments = name.is_empty() && !parent.starts_with('/');
-                let has_widening_setting = members.iter().any(
-                    |(name, value)| matches!(value, Value::Scalar(value) if is_widening_setting(name, value.as_str())),
-                );
+                let has_widening_setting = members.iter().any(|(name, value)| match value {
+                    Value::Scalar(value) => is_widening_setting(name, value.as_str()),
+                    // An `or` has all its choices, but an `orWhere` adds one to its neighbours.
+                    _ => matches!(&*field_words(name), [first, second] if first == "or" && is_syntax(second)),
+                });
                 let is_condition = members
                     .iter()
                     .any(|(member, _)| member == "filter" || member == "value");
@@ -444,6 +459,7 @@ pub(crate) fn in_json(json: &Value, subject: &str, rules: &Rules, ids: &mut Vec<
                     };
                     let is_widened = has_widening_setting
                         || is_widening(member)
+                        || member.contains(['!', '<', '>', '~'])
                         || is_end_of_range(member)
                         || !named.is_empty() && is_unknown();
                     add_all(

@@ -329,6 +329,15 @@ fn an_operator_in_a_path_or_beside_a_filter_can_select_other_people() {
         ("/visits", "patient_id=7&satisfy=any", "7 "),
         ("/visits", "patient_id=7&or__status=open", "7 "),
         ("/visits", "patient_id=7&or_number=3", "7"),
+        ("/visits", "patient_id=7&patient_id_operator=not_equal", "7 "),
+        ("/visits", "patient_id=7&patient_id_op=eq&date_op=>=", "7"),
+        (
+            "/visits",
+            "filter[patient_id][value]=7&filter[patient_id][operator]=<>",
+            "7 ",
+        ),
+        ("/visits", "patient_id=7&rootJunction=OR", "7 "),
+        ("/visits", "filter=patient_id=7 | status=done", "7 "),
     ] {
         let mut ids = Vec::new();
         in_form(form, path, &Rules::default(), &mut ids);
@@ -351,5 +360,21 @@ fn a_node_of_relay_names_a_person_by_its_type() {
         let mut ids = Vec::new();
         in_json(&Value::parse(&body).unwrap(), "/graphql", &Rules::default(), &mut ids);
         assert_eq!(ids.iter().any(|id| id == "8"), is_named, "{type_name}");
+    }
+}
+
+#[test]
+fn a_sign_or_a_neighbour_can_widen_a_condition_and_a_client_can_be_a_program() {
+    let rules = Rules::parse("[fields]\npatient_id = 'person'").unwrap();
+    for (body, expected) in [
+        (r#"{"filter":{"!patient_id":7}}"#, "7 "),
+        (r#"{"filter":{"patient_id !=":7}}"#, "7 "),
+        (r#"{"where":{"patient_id":7},"orWhere":{"status":"done"}}"#, "7 "),
+        (r#"{"filter":{"patient_id":{"value":7,"modifier":"NOT_EQUALS"}}}"#, "7 "),
+        (r#"{"patient_id":7,"client":"web"}"#, "7"),
+    ] {
+        let mut ids = Vec::new();
+        in_json(&Value::parse(body).unwrap(), "/visits/search", &rules, &mut ids);
+        assert_eq!(ids.join(" "), expected, "{body}");
     }
 }

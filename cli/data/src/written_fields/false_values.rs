@@ -4,7 +4,7 @@ use symbolon_tokenizer::json::Value;
 
 use super::{FieldChecker, TYPE_WRAPPERS};
 use crate::named_people::StoredValue;
-use crate::written_dates::DatePlace;
+use crate::written_dates::{DatePlace, dates_in_parts};
 
 impl FieldChecker<'_> {
     /// Notes the dates and the number in a `text` that goes to `field`, which is empty if the request does not name it.
@@ -30,6 +30,16 @@ impl FieldChecker<'_> {
             is_paired,
         };
         dates.add(self.tokenizer.rules(), &place, text);
+    }
+
+    /// Notes the dates that are divided among the `members` of `field`.
+    pub(super) fn note_dates_in_parts(&mut self, field: &str, members: &[(String, Value)]) {
+        for (own_field, date) in dates_in_parts(members) {
+            match own_field.is_empty() {
+                true => self.note_text(field, &date, false),
+                false => self.note_value(&own_field, &date),
+            }
+        }
     }
 
     pub(super) fn note_stored_values(&mut self, values: &[StoredValue]) {

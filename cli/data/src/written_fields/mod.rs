@@ -18,12 +18,11 @@ use crate::named_people::{
     ASSIGNING_OPERATORS, PEOPLE_MAX, Reach, StoredValue, assignments, bound_values, has_parameters,
     has_syntax_of_storing, is_call, may_have_statement, resembles_storing, stored_values, with_bound_values,
 };
+use crate::replaced_members::is_replacing_statement;
 use crate::update_expressions::updated_attributes;
 use crate::write_conditions::{has_conditions, may_be_abbreviation, reach_of_mutation, widens_selection};
 use crate::write_scripts::{defines_variables, is_write_command, is_write_script, names_in};
-use crate::written_dates::{
-    DatePlace, WrittenDates, date_in_items, date_in_parts, is_searching_call, only_finds_records,
-};
+use crate::written_dates::{DatePlace, WrittenDates, date_in_items, is_searching_call, only_finds_records};
 use crate::written_notes::{NoteChecker, RecordOwners, WrittenNotes};
 use crate::written_numbers::NumberChecker;
 use crate::written_paths::{
@@ -336,9 +335,7 @@ impl<'a> FieldChecker<'a> {
                 self.note_conditions(field, members);
                 let (is_patch, patched_path) = (members.iter().any(|(name, _)| name == "path"), path_in_patch(members));
                 self.check_copy(members);
-                if let Some(date) = date_in_parts(value) {
-                    self.note_text(field, &date, false);
-                }
+                self.note_dates_in_parts(field, members);
                 self.found.has_disguised_stand_in |= has_divided_number(members, self.tokenizer);
                 for (name, value) in members {
                     self.note_text(field, name, false);
@@ -558,6 +555,7 @@ impl<'a> FieldChecker<'a> {
         }
         let (stored, has_values) = (stored_values(text, self.tokenizer.rules()), !self.restored.is_empty());
         self.note_stored_values(stored.as_deref().unwrap_or_default());
+        self.found.has_whole_record |= is_replacing_statement(text);
         for value in stored.iter().flatten().filter(|_| has_values) {
             let text = value.literals.join(" ");
             if value.has_placeholder || self.has_stand_in(&text) {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::dates::find_iso_dates;
 use crate::document::Field;
+use crate::field_words::field_words;
 use crate::json::Scalar;
 use crate::keys::Person;
 use crate::rules::Kind;
@@ -21,9 +22,16 @@ impl StandInWriter<'_> {
             Scalar::Literal(_) => value.bytes().all(|byte| byte.is_ascii_digit()),
             Scalar::Text(_) => is_long_local_code(field),
         };
+        // `JONES^ANN` and `AnnJones` have none of those signs.
+        let has_full_name = || {
+            is_local_code(field)
+                && value.len() >= COUNTER_DIGITS_MAX
+                && self.has_known_value(&field_words(value).join(" "), person)
+        };
         // The tag of an import can be its day, which would reveal the shift.
         is_long_local_code(field) && find_iso_dates(value).next().is_some()
             || may_have_value && value.len() >= COUNTER_DIGITS_MAX && self.has_known_value(value, person)
+            || !may_have_value && has_full_name()
     }
 
     /// Returns whether `text` has an id, a number or two words of a name of `person`.
@@ -72,11 +80,14 @@ impl StandInWriter<'_> {
     }
 }
 
+fn is_local_code(field: &Field) -> bool {
+    field.has_local_code && field.rule.field == "code"
+}
+
 /// Returns whether `field` has a hospital's own code that could be a record number, an email address or the name of a file.
 fn is_long_local_code(field: &Field) -> bool {
     let value = field.value.canonical();
-    field.has_local_code
-        && field.rule.field == "code"
+    is_local_code(field)
         && value.len() >= COUNTER_DIGITS_MAX
         && value.contains(|sign: char| sign.is_numeric() || "@_. ".contains(sign))
 }

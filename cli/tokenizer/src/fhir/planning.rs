@@ -668,7 +668,7 @@ fn hides_its_patient(resource: &Value, definition: Option<&Definition>) -> bool 
 /// their id.
 fn has_unresolved_patient(name: &str, value: &Value) -> bool {
     /// The elements that say what a resource is about.
-    const TOPICS: &str = "about appointment basedOn claim context derivedFrom encounter focus implicated partOf reasonReference \
+    const TOPICS: &str = "about appointment basedOn claim context derivedFrom encounter focus for implicated partOf reasonReference \
                           request resource response securityContext target valueReference what";
     match value {
         Value::Array(items) => items.iter().any(|item| has_unresolved_patient(name, item)),
@@ -681,7 +681,19 @@ fn has_unresolved_patient(name: &str, value: &Value) -> bool {
                 text.starts_with("urn:") || Reference::parse(text).is_none() && !text.contains('?') && text != "#"
             });
             let may_be_patient = stated_type.map_or(
-                ["for", "actor", "entity", "source", "what", "target"].contains(&name),
+                [
+                    "about",
+                    "actor",
+                    "deliverTo",
+                    "encounter",
+                    "entity",
+                    "focus",
+                    "for",
+                    "source",
+                    "target",
+                    "what",
+                ]
+                .contains(&name),
                 |type_| type_ == "Patient",
             );
             let is_in_record = TOPICS.split(' ').any(|topic| topic == name)

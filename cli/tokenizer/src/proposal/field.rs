@@ -1,8 +1,8 @@
 //! Guesses the kind of one field of a sample, from its name and its values.
 
 use super::{Guess, Sample, SampleField, VALUES_MAX, WORDS_WITH_ID};
+use crate::common_days::CommonDay;
 use crate::date_guess::guess_date;
-use crate::dates::date_and_time;
 use crate::field_names::{
     has_fixed_format, has_own_text, is_foreign_key, is_kept_by_accident, is_word_for_people, is_word_for_relative,
     is_word_for_staff, kind_by_name, kind_of_parent, may_be_personal_heading, names_own_birthday, names_person,
@@ -86,7 +86,13 @@ impl SampleField {
             _ if id.is_empty() || description.is_empty() => {}
             // Only one of two tables may have the birthday.
             Some(first) if is_within(first, &description) || is_within(&description, first) => *same += 1,
-            Some(_) => *other += 1,
+            Some(first) => {
+                *other += 1;
+                // A typing error or a marriage changes only one of them.
+                let new_words = || description.split(' ').filter(|word| !is_within(word, first));
+                self.has_shared_id |= new_words().any(|word| word.contains(char::is_numeric))
+                    && new_words().any(|word| !word.contains(char::is_numeric));
+            }
             None if self.people.len() < VALUES_MAX => drop(self.people.insert(id.to_owned(), description)),
             None => {}
         }
@@ -124,20 +130,16 @@ impl SampleField {
             .all(|value| value.bytes().all(|byte| byte.is_ascii_digit()))
     }
 
-    /// Returns whether many records have the same day in a field whose normalized `name` says that a program has set it.
+    /// Returns whether most records have the same day in a field whose normalized `name` says that a program has set it.
     fn has_day_of_export(&self, name: &str) -> bool {
-        const RECORDS_MIN: usize = 20;
-        const WORDS: &str = "asof creat export extract import insert load modified snapshot sync update";
-        let mut days = self
-            .values
-            .iter()
-            .map(|value| date_and_time(value).map_or(&**value, |(_, time)| &value[..value.len() - time.len()]));
+        const WORDS: &str = "asof batch census creat etl export extract generat import ingest insert load modified process \
+                             refresh report retriev run snapshot sync update valid";
+        let mut days = CommonDay::default();
+        self.values.iter().for_each(|value| days.add(value));
         // Rails gives this day to a time without one.
         let is_only_time = |value: &String| value.starts_with("2000-01-01T");
         name.contains("time") && self.has_values() && self.values.iter().all(is_only_time)
-            || self.values.len() >= RECORDS_MIN
-                && WORDS.split(' ').any(|word| name.contains(word))
-                && days.next().is_some_and(|first| days.all(|day| day == first))
+            || WORDS.split(' ').any(|word| name.contains(word)) && days.is_shared()
     }
 
     /// Returns whether the field is like `dob.date`, as PHP writes it.

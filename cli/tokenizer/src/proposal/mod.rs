@@ -81,6 +81,8 @@ pub struct SampleField {
     people: HashMap<String, String>,
     /// How often a value has appeared again beside the same names and birthdays, and beside others.
     repetitions: [usize; 2],
+    /// Whether a value has appeared beside both another name and another birthday, as the id of a family does.
+    has_shared_id: bool,
 }
 
 /// The fields of one form of record, among which the user must choose the one that says whose record it is.
@@ -237,6 +239,7 @@ impl Sample {
                 values: Vec::new(),
                 people: HashMap::new(),
                 repetitions: [0; 2],
+                has_shared_id: false,
             });
         }
         if let Some((field, scalar)) = self.fields.get_mut(position).zip(scalar) {
@@ -339,6 +342,9 @@ impl Sample {
             }
         }
         let mut positions: Vec<usize> = candidates.iter().map(|(position, ..)| *position).collect();
+        // JSON can repeat a member.
+        let mut seen = HashSet::new();
+        positions.retain(|position| seen.insert(*position));
         for (position, name, _) in scalars.iter().filter(|_| candidates.len() == 1) {
             let is_rival = RIVALS.split(' ').any(|rival| rival == name) && !positions.contains(position);
             if let Some(field) = self.fields.get_mut(*position).filter(|_| is_rival) {
@@ -373,7 +379,8 @@ impl Sample {
             PersonQuestion(positions.iter().filter(is_candidate).copied().collect())
         });
         let is_uncertain = |question: &PersonQuestion| {
-            let is_shared = |field: &SampleField| matches!(field.repetitions, [same, other] if other > same);
+            let is_shared =
+                |field: &SampleField| field.has_shared_id || matches!(field.repetitions, [same, other] if other > same);
             question.0.len() > 1 || self.candidates_of(question).any(is_shared)
         };
         questions.filter(is_uncertain).collect()

@@ -23,6 +23,7 @@ use crate::links::{Link, page_parameter};
 use crate::numbers::{digit_groups, digits_of, ends_with_country_code, with_digits, without_country_code};
 use crate::patterns::is_part_of_other_value;
 use crate::recent::Recent;
+use crate::rules::normalize;
 use crate::text::{continues_word, fold, splice};
 use crate::tokenizer::{JsonType, StandIn, StandInKind};
 use crate::{Error, LINK_PARAMETER};
@@ -94,6 +95,8 @@ enum Form {
 /// The stand-ins that one API or server has given out, or that the program's prompts have had.
 pub struct IssuedStandIns {
     originals: Recent<String, Original>,
+    /// For the letters and digits of an id, the only person in whose records it was. A prompt can spell it differently.
+    owners_of_ids: Recent<String, Option<PersonToken>>,
     /// The long stand-in numbers, including those that `originals` has forgotten. They must not pass for real ones.
     numbers: HashSet<u64>,
     /// The latest tokens of names in order, so that one whose end was cut off is recognized.
@@ -109,6 +112,7 @@ impl Default for IssuedStandIns {
     fn default() -> Self {
         Self {
             originals: Recent::new(STAND_INS_MAX),
+            owners_of_ids: Recent::new(STAND_INS_MAX),
             numbers: HashSet::new(),
             name_tokens: BTreeSet::new(),
             unknown: Original::foreign(),
@@ -128,6 +132,8 @@ impl IssuedStandIns {
                 .filter(|earlier| matches!(earlier.form, Form::Token))
             {
                 stand_in.value.clone_from(&earlier.value);
+            } else if let Some(owner) = self.owners_of_ids.get(&normalize(&stand_in.value)) {
+                stand_in.record_owner = *owner;
             }
         }
         self.add(stand_ins, true);
@@ -135,6 +141,17 @@ impl IssuedStandIns {
 
     /// Remembers stand-ins that are about to be shown.
     pub fn remember(&mut self, stand_ins: Vec<StandIn>) {
+        let ids = stand_ins
+            .iter()
+            .filter(|stand_in| matches!(stand_in.kind, StandInKind::Token | StandInKind::Number));
+        for (id, owner) in ids.filter_map(|id| Some((normalize(&id.value), id.record_owner?))) {
+            let is_only_owner = self
+                .owners_of_ids
+                .get(&id)
+                .is_none_or(|earlier| *earlier == Some(owner));
+            let weight = 1 + id.len() / 256;
+            self.owners_of_ids.insert(id, is_only_owner.then_some(owner), weight);
+        }
         self.add(stand_ins, false);
     }
 

@@ -1,0 +1,101 @@
+//! Neither a day that many people share, nor a name in an unusual place or form, gives a person away.
+
+use serde_json::json;
+use symbolon_tokenizer::{FHIR_RULES, KeyVersion, Rules};
+
+use crate::{Run, blank, rules};
+
+fn fhir_run(stores_people: bool) -> Run {
+    let mut run = Run::with_keys(Rules::parse(FHIR_RULES).unwrap(), stores_people, KeyVersion::Two);
+    run.release("7");
+    let patient = json!({"resourceType": "Patient", "id": "7", "name": [{"family": "Quigley", "given": ["Zelda"]}],
+        "meta": {"lastUpdated": "2026-06-10T08:00:00Z"}});
+    assert_eq!(run.json(&patient).get("meta"), None);
+    run
+}
+
+#[test]
+fn a_day_that_most_people_share_is_reported_but_a_busy_one_is_not() {
+    let mut run = Run::new("id=person; seen=date; copied=date; ends=date");
+    let row = |id: usize| {
+        format!(
+            "{id},2026-03-0{},2026-06-1{} 08:{:02},9999-12-31\n",
+            1 + id / 30,
+            id / 110,
+            id % 60
+        )
+    };
+    run.hide(&format!(
+        "id,seen,copied,ends\n{}",
+        (1..120).map(row).collect::<String>()
+    ));
+    assert_eq!(run.tokenizer.fields_with_common_day().collect::<Vec<_>>(), ["copied"]);
+}
+
+#[test]
+fn a_relative_in_a_family_history_loses_their_name_but_not_their_description() {
+    for (name, text, expected) in [
+        ("Aunt Dora Dune", "Aunt Dora, or Mrs Dune", "Aunt _, or Mrs _"),
+        ("sister with asthma", "asthma in a sister", "asthma in a sister"),
+    ] {
+        let history = json!({"resourceType": "FamilyMemberHistory", "patient": {"reference": "Patient/7"}, "name": name,
+            "relationship": {"text": text}, "note": [{"text": text}]});
+        let shown = blank(&fhir_run(false).json(&history).to_string());
+        assert_eq!(shown.matches(expected).count(), 2, "{shown}");
+    }
+}
+
+#[test]
+fn a_local_code_with_the_full_name_is_removed() {
+    let mut run = fhir_run(false);
+    for (code, stays) in [
+        ("QUIGLEY^ZELDA", false),
+        ("ZeldaQuigley", false),
+        ("QuigleyScale", true),
+    ] {
+        let result = json!({"resourceType": "Observation", "subject": {"reference": "Patient/7"},
+            "code": {"coding": [{"system": "urn:local", "code": code}]}});
+        assert_eq!(run.json(&result).to_string().contains(code), stays, "{code}");
+    }
+}
+
+#[test]
+fn a_task_for_a_visit_and_a_delivery_to_a_name_may_be_an_erased_patients() {
+    for resource in [
+        json!({"resourceType": "Task", "status": "ready", "for": {"reference": "Encounter/1"}}),
+        json!({"resourceType": "SupplyRequest", "status": "active", "deliverTo": {"display": "Ann Lee"}}),
+    ] {
+        assert_eq!(fhir_run(true).hide(&resource.to_string()), "");
+    }
+}
+
+#[test]
+fn a_damaged_name_lets_no_note_pass_with_the_real_one() {
+    for (name, expected) in [("JosÃ© MuÃ±oz", Some("_ came")), ("Jos? Mu?oz", None)] {
+        let shown = Run::new("id=person; name=name; note=text")
+            .json(&json!({"id": 1, "name": name, "note": "José Muñoz came"}));
+        assert_eq!(shown["note"].as_str().map(blank).as_deref(), expected);
+    }
+}
+
+#[test]
+fn a_long_code_with_the_check_digit_of_a_card_gets_no_other_digits() {
+    let mut run = Run::with_keys(rules("id=person; name=name; note=text"), false, KeyVersion::Two);
+    let shown = run.json(&json!({"id": 1, "name": "Ann Lee", "note": "sct 6607731000000103"}));
+    assert_eq!(blank(shown["note"].as_str().unwrap()), "sct _");
+}
+
+#[test]
+fn an_id_that_a_prompt_spells_differently_keeps_its_owner() {
+    let (mut run, mut stand_ins) = (Run::new("id=person; mrn=id"), Vec::new());
+    run.json(&json!({"id": 7, "mrn": "MR448812"}));
+    let token = run
+        .tokenizer
+        .tokenize_text("mr448812", &run.lookups, &mut stand_ins)
+        .unwrap();
+    run.issued.remember_from_prompt(stand_ins);
+    assert_eq!(
+        run.issued.only_owner_of(&token),
+        Some(run.tokenizer.keys().person_token("7"))
+    );
+}
