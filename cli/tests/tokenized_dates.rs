@@ -359,7 +359,7 @@ async fn a_write_replaces_nothing_that_was_shown_in_part_unless_the_rules_permit
         ),
         (
             "POST $clinic/db",
-            json!({"sql": "REPLACE INTO patients (id) VALUES (7)"}),
+            json!({"sql": "REPLACE patients (id) VALUES (7)"}),
             true,
         ),
         (

@@ -204,8 +204,10 @@ impl Origin {
             }
             _ if self.source_kind == SourceKind::People => Some((String::new(), Evidence::ListOfPeople)),
             _ if self.source_kind == SourceKind::Nobody => Some((String::new(), Evidence::Nobody)),
+            // The account of a named patient is more likely their bill.
             _ if self.source_kind == SourceKind::Any
                 && keys.version() == KeyVersion::Two
+                && (ids.is_empty() || !subject.to_ascii_lowercase().contains("account"))
                 && asks_for_accounts(&subject, tokenizer.rules()) =>
             {
                 Some((String::new(), Evidence::Accounts))
@@ -364,8 +366,11 @@ fn asks_for_accounts(subject: &str, rules: &Rules) -> bool {
     let words = field_words(without_last_id(subject));
     // In `get_user_by_email`, the first noun says what is returned, and so it does in `visits_for_user`.
     let mut nouns = words.split(|word| ["by", "for", "of"].contains(&&**word));
+    let mut segments = subject.trim_end_matches('/').rsplit('/');
+    let follows_account = segments.next().is_some_and(|last| !has_things(last))
+        && segments.next().is_some_and(|folder| ["me", "users"].contains(&folder));
     rules.cover_only_patients()
-        && nouns.next().and_then(<[String]>::last).is_some_and(is_account)
+        && (follows_account || nouns.next().and_then(<[String]>::last).is_some_and(is_account))
         && !words.iter().any(|word| is_word_for_patient(word))
 }
 
@@ -414,7 +419,8 @@ mod tests {
             ["/v1/users/7", "/me", "list_employees", "get_user_by_email"].map(|path| asks_for_accounts(path, &rules)),
             [true; 4]
         );
-        assert!(!asks_for_accounts("visits_for_user", &rules));
+        assert!(asks_for_accounts("/users/jdoe", &rules) && asks_for_accounts("/me/profile", &rules));
+        assert!(!asks_for_accounts("visits_for_user", &rules) && !asks_for_accounts("/me/visits", &rules));
         assert!(!asks_for_accounts("/patients/me", &rules) && !asks_for_accounts("/users", &Rules::default()));
     }
 

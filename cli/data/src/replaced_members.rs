@@ -10,7 +10,7 @@ use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{FIELD_GROUPS, Loss, Rules, Tokenizer, field_words, find_tokens};
 
 use crate::fhir_patches::element_replaced_by;
-use crate::named_people::{compile, has_things, resembles_storing};
+use crate::named_people::{compile, has_things};
 use crate::write_conditions::has_conditions;
 use crate::written_dates::{only_finds_records, procedure_of};
 use crate::written_paths::{field_in_path, last_name_in};
@@ -33,31 +33,38 @@ pub(crate) fn may_update(subject: &str) -> bool {
         }
 }
 
-/// Returns whether the name of a `tool` says that it writes. Its first verb decides, as in `get_value_set`.
+/// Returns whether the name of a `tool` says that it writes. The first verb of each clause decides, as in `get_last_update`.
 pub fn has_writing_name(tool: &str) -> bool {
-    const READING_WORDS: [&str; 8] = ["count", "fetch", "find", "get", "list", "query", "read", "search"];
+    const READING_WORDS: [&str; 10] = [
+        "count", "fetch", "find", "get", "list", "query", "read", "search", "show", "view",
+    ];
     const OTHER_WRITING_WORDS: [&str; 5] = ["delete", "overwrite", "remove", "store", "write"];
     /// These are verbs only at the start.
     const NOUNS: [&str; 3] = ["book", "new", "set"];
-    let words = field_words(tool);
-    let verbs = words
-        .iter()
-        .enumerate()
-        .filter(|(position, word)| *position == 0 || !NOUNS.contains(&word.as_str()));
-    let mut verbs = verbs
-        .map(|(_, word)| word.as_str())
-        .take_while(|word| !READING_WORDS.contains(word));
-    verbs.any(|word| {
+    let is_writing = |word: &str| {
         CREATING_WORDS.contains(&word) || UPDATING_WORDS.contains(&word) || OTHER_WRITING_WORDS.contains(&word)
+    };
+    let words = field_words(tool);
+    words.split(|word| word == "and" || word == "or").any(|clause| {
+        let words = clause
+            .iter()
+            .map(String::as_str)
+            .take_while(|word| !READING_WORDS.contains(word));
+        words
+            .enumerate()
+            .any(|(position, word)| is_writing(word) && (position == 0 || !NOUNS.contains(&word)))
     })
 }
 
 /// Returns whether `text` is SQL that deletes a row before it inserts one with the same key.
 pub(crate) fn is_replacing_statement(text: &str) -> bool {
-    static VERB: LazyLock<Regex> = LazyLock::new(|| {
-        compile(r"(?i-u)(?:^|[;)/\n]|\binsert\s+or\s)\s*replace\s+(?:(?:delayed|low_priority)\s+)?into\s")
+    static STATEMENT: LazyLock<Regex> = LazyLock::new(|| {
+        compile(concat!(
+            r"(?i)(?:^|[;)/\n]|insert\s+or\s)\s*replace\s+(?:(?:delayed|into|low_priority)\s+)*[^\s(]+",
+            r"(?:\s*\([^)]*\)\s*|\s+)(?:values?\s*\(|select\s|set\s+[^\s=]+\s*=)"
+        ))
     });
-    VERB.is_match(text) && resembles_storing(text)
+    STATEMENT.is_match(text)
 }
 
 /// Returns whether a `segment` of a path is like `7`, `P1001`, `Patients(7)` or a token, and not like `R4` or `icd10`.
@@ -296,6 +303,7 @@ fn find_incomplete_member<'v>(body: &'v Value, tokenizer: &Tokenizer) -> Option<
         (name, Value::Scalar(_))
             if !tokenizer.rules().writes_fhir()
                 && !name.contains(['.', '/'])
+                && !tokenizer.rules().have_note_in(last_name_in(name))
                 && loss_of(last_name_in(name), tokenizer) > Some(Loss::Members) =>
         {
             Some(last_name_in(name))
@@ -408,7 +416,7 @@ mod tests {
     #[test]
     fn the_first_verb_of_a_tool_says_whether_it_writes() {
         assert_eq!(
-            ["patient_update_patients__id__patch", "setStatus", "add_note"].map(has_writing_name),
+            ["patient_update_patients__id__patch", "setStatus", "findOneAndReplace"].map(has_writing_name),
             [true; 3]
         );
         assert_eq!(

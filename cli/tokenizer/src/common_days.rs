@@ -19,10 +19,7 @@ pub(crate) struct CommonDay {
 impl CommonDay {
     /// Counts a `date`, which may have a time of day.
     pub(crate) fn add(&mut self, date: &str) {
-        let before_minutes = date.split_once(':').map(|(start, _)| start);
-        let day = before_minutes
-            .and_then(|start| start.rsplit_once(['T', ' ']))
-            .map_or(date, |(day, _)| day);
+        let day = without_time(date);
         if self.lead == 0 {
             day.clone_into(&mut self.day);
         }
@@ -58,4 +55,16 @@ impl CommonDays {
         let shared = self.0.iter().filter(|(_, (_, days))| days.is_shared());
         shared.map(|(field, _)| field.as_str())
     }
+}
+
+fn without_time(date: &str) -> &str {
+    // A Unix time has ten or thirteen digits.
+    let digit_count = date.bytes().take_while(u8::is_ascii_digit).count();
+    if [8, 12, 14].contains(&digit_count) {
+        return &date[.."YYYYMMDD".len()];
+    }
+    let before_minutes = date.split_once(':').map(|(start, _)| start);
+    before_minutes
+        .and_then(|start| start.rsplit_once(['T', ' ']))
+        .map_or(date, |(day, _)| day)
 }

@@ -80,7 +80,7 @@ impl UnescapedText {
             || has_any(&['<', '*']) && has_highlight()
             || original
                 .match_indices('=')
-                .any(|(start, _)| has_mail_escape(&original[start..]))
+                .any(|(start, _)| has_mail_escape(original, start))
             || has_any(&['_']) && original.contains("ais-highlight__")
             || !original.is_ascii() && has_any(&NON_BREAKING);
         if !may_have_escape {
@@ -92,7 +92,7 @@ impl UnescapedText {
         while let Some(first) = rest.chars().next() {
             let offset = (original.len() - rest.len()) as u32;
             if let Some(after) = skip_colour(rest)
-                .or_else(|| skip_soft_break(rest))
+                .or_else(|| skip_soft_break(&original[..offset as usize], rest))
                 .or_else(|| skip_highlight(&text, rest))
             {
                 rest = after;
@@ -148,22 +148,37 @@ fn skip_colour(text: &str) -> Option<&str> {
         .strip_prefix(['m', 'K'])
 }
 
-fn has_mail_escape(text: &str) -> bool {
-    skip_soft_break(text).is_some() || take_mail_letter(text).is_some()
+/// Returns whether an escape of quoted-printable begins at this `offset` of `text`.
+fn has_mail_escape(text: &str, offset: usize) -> bool {
+    let (before, rest) = text.split_at(offset);
+    skip_soft_break(before, rest).is_some() || take_mail_letter(rest).is_some()
 }
 
-/// Skips the line break with which quoted-printable divides a long line, even inside a word.
-fn skip_soft_break(text: &str) -> Option<&str> {
+/// Skips the line break with which quoted-printable divides the long line `before` it, even inside a word.
+fn skip_soft_break<'a>(before: &str, text: &'a str) -> Option<&'a str> {
+    /// Such lines have 76 characters, but fewer if an outer layer of escapes was decoded.
+    const LINE_BYTES_MIN: usize = 50;
+    let is_long = || {
+        before
+            .bytes()
+            .rev()
+            .take_while(|byte| *byte != b'\n')
+            .nth(LINE_BYTES_MIN)
+            .is_some()
+    };
+    without_soft_break(text).filter(|_| is_long())
+}
+
+fn without_soft_break(text: &str) -> Option<&str> {
     text.strip_prefix("=\r\n").or_else(|| text.strip_prefix("=\n"))
 }
 
-/// Takes a letter outside ASCII in quoted-printable. In `pulse=72` and `code=E11`, the sign begins no escape.
+/// Takes a letter outside ASCII in quoted-printable. In `code=E11` and `to=EDWARD`, the sign begins no escape.
 fn take_mail_letter(text: &str) -> Option<(char, &str)> {
-    let (letter, rest) = take_encoded_bytes(text, |text| skip_soft_break(text).unwrap_or(text).strip_prefix('='))?;
+    let (letter, rest) = take_encoded_bytes(text, |text| without_soft_break(text).unwrap_or(text).strip_prefix('='))?;
     let escape = &text[..text.len() - rest.len()];
-    let may_be_code = escape.contains(char::is_lowercase)
-        || escape.len() == "=XX".len() && rest.starts_with(|sign: char| sign.is_ascii_digit());
-    (!letter.is_ascii() && !may_be_code).then_some((letter, rest))
+    let is_certain = escape.matches('=').count() > 1 || letter.is_alphabetic() && rest.starts_with(char::is_lowercase);
+    (is_certain && !letter.is_ascii() && !escape.contains(char::is_lowercase)).then_some((letter, rest))
 }
 
 fn take_hex(text: &str, digit_count: usize) -> Option<(u32, &str)> {

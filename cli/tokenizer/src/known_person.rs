@@ -267,6 +267,7 @@ pub(crate) fn is_initial(name: &str) -> bool {
 fn has_lost_letter(name: &str) -> bool {
     let mut marks = name.match_indices(['?', '\u{fffd}']);
     marks.any(|(start, mark)| {
-        name[..start].ends_with(char::is_alphabetic) || name[start + mark.len()..].starts_with(char::is_alphabetic)
+        name[..start].ends_with(char::is_alphabetic) && !name[start..].starts_with("?)")
+            || name[start + mark.len()..].starts_with(char::is_alphabetic)
     })
 }

@@ -149,29 +149,26 @@ pub(crate) fn is_placeholder(value: &str, is_name: bool) -> bool {
         || !is_name && is_description(value)
 }
 
-/// Returns the `Dora Dune` of `Maternal Aunt Dora Dune`.
-pub(crate) fn without_relationship(name: &str) -> &str {
-    const WORDS: &str = "aunt child cousin grandfather grandma grandmother grandpa great half maternal my nephew niece \
-                         older paternal sibling son twin uncle younger";
-    let is_relationship = |word: &&str| {
-        let word = word.trim_end_matches([' ', ',', ':', '-']);
-        WORDS
-            .split(' ')
-            .chain(RELATIONSHIPS)
-            .any(|other| other.eq_ignore_ascii_case(word))
+/// Returns the `Dora Dune` of `Maternal Aunt Dora Dune`, unless `value` describes a relative, as `Sister With Asthma` does.
+pub(crate) fn name_of_relative(value: &str) -> Option<&str> {
+    const OTHER_RELATIONSHIPS: &str = "aunt auntie child cousin dad grandfather grandma grandmother grandpa great half maternal mom \
+        mum my nephew niece older paternal sibling son step stepfather stepmother twin uncle younger";
+    let is_relationship = |word: &str| {
+        let word = word.trim_end_matches([' ', ',', ':', '-']).trim_end_matches("'s");
+        let mut relationships = OTHER_RELATIONSHIPS.split(' ').chain(RELATIONSHIPS);
+        relationships.any(|other| other.eq_ignore_ascii_case(word))
     };
-    let length: usize = name
+    let start = value
         .split_inclusive([' ', '-'])
-        .take_while(is_relationship)
-        .map(str::len)
-        .sum();
-    &name[length..]
-}
-
-/// Returns whether each word of `name` begins with a capital, apart from those like "van".
-pub(crate) fn is_capitalized(name: &str) -> bool {
-    name.split(' ')
-        .all(|word| !word.starts_with(char::is_lowercase) || PARTICLES.contains(&word))
+        .take_while(|word| is_relationship(word));
+    let name = &value[start.map(str::len).sum::<usize>()..];
+    let is_part_of_name = |word: &str| {
+        PARTICLES.contains(&word)
+            || word.starts_with(|sign: char| sign.is_alphabetic() && !sign.is_lowercase())
+                && !is_relationship(word)
+                && !["had", "has", "in", "of", "who", "with"].contains(&&*word.to_lowercase())
+    };
+    name.split(' ').all(is_part_of_name).then_some(name)
 }
 
 /// Returns whether a field for a contact's name has a `value` like "Unable To Obtain", "Lives Alone" or "No Family".

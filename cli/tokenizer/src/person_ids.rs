@@ -371,13 +371,12 @@ fn id_in_spreadsheet(text: &str) -> Option<&str> {
         .filter(|id| !id.is_empty())
 }
 
-/// Returns the id inside JSON's `"7"`, Python's `b'7'`, or the `7^^^HOSP^MR` of HL7 version 2.
+/// Returns the id inside JSON's `"7"` or Python's `b'7'`.
 fn id_in_literal(text: &str) -> Option<&str> {
     let between = |start: &str, end: char| text.strip_prefix(start)?.strip_suffix(end);
-    let id = between("\"", '"')
+    between("\"", '"')
         .or_else(|| between("b'", '\''))
-        .or_else(|| Some(text.split_once("^^^")?.0));
-    id.filter(|id| !id.is_empty())
+        .filter(|id| !id.is_empty())
 }
 
 /// Returns the spelling that all spellings of `id` have in common, unless that is `id` itself.

@@ -25,7 +25,7 @@ use crate::name_owners::NamePart;
 use crate::nearby_values::EarlierNames;
 use crate::notices::{Notice, NoticeKind, Notices};
 use crate::numbers::digits_of;
-use crate::ordinary_words::{is_capitalized, without_relationship, without_words_for_places};
+use crate::ordinary_words::{name_of_relative, without_words_for_places};
 use crate::person_fields::is_named_id;
 use crate::person_ids::{is_person_id, is_random_id, usual_spelling};
 use crate::planner::Planner;
@@ -654,7 +654,7 @@ impl Tokenizer {
             Kind::Name if value == "NA" && field.rule.name_part != Some(NamePart::Family) => return None,
             Kind::Name if field.names_thing && !field.is_fhir => return None,
             // A family's history can describe a relative instead, as "sister with asthma" does.
-            Kind::Name if field.is_name_in_family_history() && !is_capitalized(searched_part(field)) => {
+            Kind::Name if field.is_name_in_family_history() && name_of_relative(value).is_none() => {
                 (!is_word()).then_some(ValueClass::Alias)?
             }
             Kind::Alias
@@ -723,7 +723,7 @@ fn is_key_of_lookup(field: &str) -> bool {
 fn searched_part(field: &Field) -> &str {
     let value = field.value.canonical();
     if field.is_name_in_family_history() {
-        return without_relationship(value);
+        return name_of_relative(value).unwrap_or(value);
     }
     if !field.is_display() || field.referenced_patient.is_none() {
         return value;

@@ -346,7 +346,7 @@ fn a_doubt_about_whose_record_it_is_does_not_show_an_erased_person() {
             "{input}"
         );
     }
-    for spelling in ["'7'", "\"7\"", "b'7'", "7^^^HOSP^MR"] {
+    for spelling in ["'7'", "\"7\"", "b'7'"] {
         assert_eq!(usual_spelling(spelling).as_deref(), Some("7"));
     }
     for column in ["visit__patient_id", "lab__visit__patient__id"] {

@@ -346,7 +346,11 @@ fn a_name_in_quoted_printable_mail_is_replaced() {
         "J=FCrgen M=FCl=\r\nler",
         "J=C3=\n=BCrgen Müller",
     ] {
-        let shown = ask(&mut run, &format!("Dear {name}, pulse=72 and code=E11"));
-        assert_eq!(blank(&shown), "Dear _, pulse=72 and code=E11");
+        let start = "Thank you for your letter about the results of our patient";
+        let shown = ask(
+            &mut run,
+            &format!("{start} {name}, code=E11\nuser=ADAM@EXAMPLE.ORG\nto=\nada@example.org"),
+        );
+        assert_eq!(blank(&shown), format!("{start} _, code=E11\nuser=_\nto=\n_"));
     }
 }

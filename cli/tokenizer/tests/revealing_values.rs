@@ -36,7 +36,10 @@ fn a_day_that_most_people_share_is_reported_but_a_busy_one_is_not() {
 fn a_relative_in_a_family_history_loses_their_name_but_not_their_description() {
     for (name, text, expected) in [
         ("Aunt Dora Dune", "Aunt Dora, or Mrs Dune", "Aunt _, or Mrs _"),
-        ("sister with asthma", "asthma in a sister", "asthma in a sister"),
+        ("sister with asthma", "child with asthma", "child with asthma"),
+        ("Sister With Asthma", "child with asthma", "child with asthma"),
+        ("Father (Diabetes)", "no diabetes", "no diabetes"),
+        ("Mother's Sister", "mother is well", "mother is well"),
     ] {
         let history = json!({"resourceType": "FamilyMemberHistory", "patient": {"reference": "Patient/7"}, "name": name,
             "relationship": {"text": text}, "note": [{"text": text}]});

@@ -344,7 +344,13 @@ fn is_widening_setting(name: &str, value: &str) -> bool {
             true
         }
         // Any operator for a person's id that is not known to be equality may select others.
-        [field @ .., last] if OPERATOR_NAMES.contains(&&**last) && field.iter().any(|word| precedes_person(word)) => {
+        [field @ .., last]
+            if OPERATOR_NAMES.contains(&&**last)
+                && field
+                    .iter()
+                    .rfind(|word| *word != "id")
+                    .is_some_and(|word| precedes_person(word)) =>
+        {
             !is_equality(value)
         }
         [word] if ["exclude", "invert", "negate", "omit"].contains(&&**word) => ["1", "true"].contains(&value),
@@ -382,11 +388,10 @@ fn add_all(named: Vec<String>, is_widened: bool, ids: &mut Vec<String>) {
 pub(crate) fn in_json(json: &Value, subject: &str, rules: &Rules, ids: &mut Vec<String>) {
     fn walk(value: &Value, [parent, name]: [&str; 2], rules: &Rules, ids: &mut Vec<String>) {
         match value {
+            // Unlike in a query, a `client_id` with a digit is rarely that of a program here.
             Value::Scalar(id)
-                if names_people(name, parent, rules) && !is_about_request(name, id.canonical(), rules) =>
-            {
-                add(id.canonical(), ids)
-            }
+                if !id.as_str().contains(char::is_numeric) && is_about_request(name, id.as_str(), rules) => {}
+            Value::Scalar(id) if names_people(name, parent, rules) => add(id.canonical(), ids),
             Value::Array(items) => items.iter().for_each(|item| walk(item, [parent, name], rules, ids)),
             Value::Object(members) => {
                 let object = value;

@@ -330,7 +330,11 @@ fn an_operator_in_a_path_or_beside_a_filter_can_select_other_people() {
         ("/visits", "patient_id=7&or__status=open", "7 "),
         ("/visits", "patient_id=7&or_number=3", "7"),
         ("/visits", "patient_id=7&patient_id_operator=not_equal", "7 "),
-        ("/visits", "patient_id=7&patient_id_op=eq&date_op=>=", "7"),
+        (
+            "/visits",
+            "patient_id=7&patient_id_op=eq&date_op=>=&patient_post_op=true",
+            "7",
+        ),
         (
             "/visits",
             "filter[patient_id][value]=7&filter[patient_id][operator]=<>",
@@ -372,6 +376,7 @@ fn a_sign_or_a_neighbour_can_widen_a_condition_and_a_client_can_be_a_program() {
         (r#"{"where":{"patient_id":7},"orWhere":{"status":"done"}}"#, "7 "),
         (r#"{"filter":{"patient_id":{"value":7,"modifier":"NOT_EQUALS"}}}"#, "7 "),
         (r#"{"patient_id":7,"client":"web"}"#, "7"),
+        (r#"{"client_id":"P1007"}"#, "P1007"),
     ] {
         let mut ids = Vec::new();
         in_json(&Value::parse(body).unwrap(), "/visits/search", &rules, &mut ids);
