@@ -151,7 +151,7 @@ impl NoticeKind {
             }
             Self::Account => {
                 "left out accounts, which may be the patients' or the staff's; state \"people\" or \"nobody\" for their path or \
-                 tool under [sources] in the rules, to say whose is their"
+                 tool under [sources] in the rules. They have"
             }
             Self::UnknownForm => {
                 "left out records whose 'id' may be a person's or a thing's, because neither person_record nor other_records \
