@@ -95,8 +95,12 @@ async fn a_date_is_stored_only_in_a_listed_field() {
         ("visits", json!({"due": "20260315T090000Z"}), "403"),
         ("visits", json!({"due": {"year": 2026, "month": 3, "day": 15}}), "403"),
         ("visits", json!({"start": {"year": 2026, "month": 3, "day": 15}}), "200"),
-        ("visits?dueYear=2026&dueMonth=3&dueDay=15", json!({}), "403"),
-        ("visits?start_year=2026&start_month=3&start_day=15", json!({}), "200"),
+        ("visits?dueYear=2026\\&dueMonth=3\\&dueDay=15", json!({}), "403"),
+        (
+            "visits?start_year=2026\\&start_month=3\\&start_day=15",
+            json!({}),
+            "200",
+        ),
         ("visits?admitted__startswith=2026-03", json!({}), "403"),
         (
             "db",

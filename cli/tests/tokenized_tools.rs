@@ -47,6 +47,7 @@ async fn an_mcp_server_returns_only_stand_ins() {
         {"name": "list_and_save", "annotations": {"readOnlyHint": false}},
         {"name": "save", "annotations": {"readOnlyHint": false}},
         {"name": "add_note", "annotations": {"destructiveHint": true}},
+        {"name": "replace_patient"},
     ]);
     let listed = request(
         "tools/list",
@@ -87,7 +88,7 @@ async fn an_mcp_server_returns_only_stand_ins() {
     for sql in [smith, &format!("WITH a AS (SELECT 1) UPDATE p SET name = '{smith}'")] {
         assert!(call("save", sql, text("[]")).contains("under 'writes'"));
     }
-    assert!(call("replace_patient", "", text("[]")).contains("may_replace"));
+    assert!(call("replace_patient", smith, text("[]")).contains("may_replace"));
     assert!(call("save", &format!("SELECT '{smith}'"), text("[]")).contains(r#""isError":false"#));
     assert!(call("add_note", smith, text("[]")).contains(r#""isError":false"#));
     assert!(call("add_note", smith, text("Saved for Smith")).contains(r#""isError":false"#));
