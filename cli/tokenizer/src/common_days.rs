@@ -1,4 +1,4 @@
-//! Finds the fields in which most people have the same day. Whoever guesses that day can compute each person's shift.
+//! Finds the fields in which most people have the same day. That day can be guessed, and then reveals each shift.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,7 @@ impl CommonDay {
         self.count += 1;
     }
 
-    /// Returns true if three in four of many dates have one day, and false if no day has most of them.
+    /// Returns whether most dates have one day. A share of three in four always counts, and a smaller one may.
     pub(crate) fn is_shared(&self) -> bool {
         self.lead >= LEAD_MIN && 2 * self.lead >= self.count
     }

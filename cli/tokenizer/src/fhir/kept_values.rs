@@ -22,7 +22,7 @@ impl StandInWriter<'_> {
             Scalar::Literal(_) => value.bytes().all(|byte| byte.is_ascii_digit()),
             Scalar::Text(_) => is_long_local_code(field),
         };
-        // `JONES^ANN` and `AnnJones` have none of those signs.
+        // A code of only letters can be a full name, as `AnnJones` is.
         let has_full_name = || {
             is_local_code(field)
                 && value.len() >= COUNTER_DIGITS_MAX
