@@ -362,8 +362,14 @@ impl KnownValues {
             }
         }
         let own_words = || known.names().flat_map(words).take(NAME_WORDS_MAX);
+        let mut has_joined_name = false;
         for first in own_words().filter(|word| folded.text.contains(word)) {
-            own_words().for_each(|second| find(&[first, second].concat(), ValueClass::Name, &mut names));
+            for second in own_words() {
+                let (name, count) = ([first, second].concat(), names.len());
+                find(&name, ValueClass::Name, &mut names);
+                // S. Tone is not in "kidney stone".
+                has_joined_name |= names.len() > count && !is_initial(first) && !is_initial(second);
+            }
         }
         let cut_name = last_word_of_preview(text).filter(|range| {
             let start = fold(&text[range.clone()]);
@@ -397,7 +403,7 @@ impl KnownValues {
             let first = names.first().map(word_of);
             names.iter().any(|other| Some(word_of(other)) != first)
         };
-        if kind != Kind::Term || has_two_words() {
+        if kind != Kind::Term || has_joined_name || has_two_words() {
             if !initials.is_empty() && initials.len() <= REPLACEMENTS_MAX {
                 retain_initials_of(text, &names, &mut initials);
             }

@@ -153,20 +153,26 @@ pub(crate) fn is_placeholder(value: &str, is_name: bool) -> bool {
 pub(crate) fn name_of_relative(value: &str) -> Option<&str> {
     const OTHER_RELATIONSHIPS: &str = "aunt auntie child cousin dad grandfather grandma grandmother grandpa great half maternal mom \
         mum my nephew niece older paternal sibling son step stepfather stepmother twin uncle younger";
+    const DESCRIBING_WORDS: &str = "family had has in member of relation relative side unknown who with";
     let is_relationship = |word: &str| {
-        let word = word.trim_end_matches([' ', ',', ':', '-']).trim_end_matches("'s");
+        let word = word.trim_matches([' ', ',', ':', '-', '(', ')']).trim_end_matches("'s");
         let mut relationships = OTHER_RELATIONSHIPS.split(' ').chain(RELATIONSHIPS);
-        relationships.any(|other| other.eq_ignore_ascii_case(word))
+        word.is_empty() || relationships.any(|other| other.eq_ignore_ascii_case(word))
     };
-    let start = value
-        .split_inclusive([' ', '-'])
-        .take_while(|word| is_relationship(word));
-    let name = &value[start.map(str::len).sum::<usize>()..];
+    let parts = || value.split_inclusive([' ', '-']);
+    let start: usize = parts().take_while(|word| is_relationship(word)).map(str::len).sum();
+    let end = parts().rev().take_while(|word| is_relationship(word)).map(str::len);
+    let name = value.get(start..value.len() - end.sum::<usize>()).unwrap_or_default();
+    let name = name.trim_end_matches([' ', ',', '-']);
+    // Somebody has typed the whole name in lower case.
+    let is_plain = name == value && name.split(' ').count() == 2;
     let is_part_of_name = |word: &str| {
         PARTICLES.contains(&word)
-            || word.starts_with(|sign: char| sign.is_alphabetic() && !sign.is_lowercase())
+            || word.starts_with(|sign: char| sign.is_alphabetic() && (is_plain || !sign.is_lowercase()))
                 && !is_relationship(word)
-                && !["had", "has", "in", "of", "who", "with"].contains(&&*word.to_lowercase())
+                && !DESCRIBING_WORDS
+                    .split(' ')
+                    .any(|other| other.eq_ignore_ascii_case(word))
     };
     name.split(' ').all(is_part_of_name).then_some(name)
 }

@@ -36,6 +36,10 @@ fn a_day_that_most_people_share_is_reported_but_a_busy_one_is_not() {
 fn a_relative_in_a_family_history_loses_their_name_but_not_their_description() {
     for (name, text, expected) in [
         ("Aunt Dora Dune", "Aunt Dora, or Mrs Dune", "Aunt _, or Mrs _"),
+        ("Dora Dune (aunt)", "Aunt Dora, or Mrs Dune", "Aunt _, or Mrs _"),
+        ("Dora Dune, maternal aunt", "Aunt Dora", "Aunt _"),
+        ("ed fox", "Mr Fox came", "Mr _ came"),
+        ("family member", "family history", "family history"),
         ("sister with asthma", "child with asthma", "child with asthma"),
         ("Sister With Asthma", "child with asthma", "child with asthma"),
         ("Father (Diabetes)", "no diabetes", "no diabetes"),
@@ -54,6 +58,9 @@ fn a_local_code_with_the_full_name_is_removed() {
     for (code, stays) in [
         ("QUIGLEY^ZELDA", false),
         ("ZeldaQuigley", false),
+        ("ZELDAQUIGLEY", false),
+        ("ZeldaQuigley2", false),
+        ("LetterZeldaQuigley", false),
         ("QuigleyScale", true),
     ] {
         let result = json!({"resourceType": "Observation", "subject": {"reference": "Patient/7"},

@@ -20,18 +20,19 @@ impl StandInWriter<'_> {
         let value = field.value.canonical();
         let may_have_value = match field.value {
             Scalar::Literal(_) => value.bytes().all(|byte| byte.is_ascii_digit()),
-            Scalar::Text(_) => is_long_local_code(field),
+            Scalar::Text(_) => is_local_code(field),
         };
-        // A code of only letters can be a full name, as `AnnJones` is.
-        let has_full_name = || {
-            is_local_code(field)
-                && value.len() >= COUNTER_DIGITS_MAX
+        // Capitals can set the words of a name apart, as in `LetterAnnJones`.
+        let has_name_in_words = || {
+            value.contains(char::is_lowercase)
+                && value.contains(char::is_uppercase)
                 && self.has_known_value(&field_words(value).join(" "), person)
         };
         // The tag of an import can be its day, which would reveal the shift.
         is_long_local_code(field) && find_iso_dates(value).next().is_some()
-            || may_have_value && value.len() >= COUNTER_DIGITS_MAX && self.has_known_value(value, person)
-            || !may_have_value && has_full_name()
+            || may_have_value
+                && value.len() >= COUNTER_DIGITS_MAX
+                && (self.has_known_value(value, person) || has_name_in_words())
     }
 
     /// Returns whether `text` has an id, a number or two words of a name of `person`.
