@@ -534,3 +534,18 @@ async fn the_patients_of_a_bulk_export_are_read_first() {
         "{copy}"
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_day_that_most_people_share_is_reported_once_they_are_many() {
+    let world = World::with_rule_set("--rule 'copied=date unix'").await;
+    for (count, is_reported) in [(15, false), (30, true)] {
+        let rows = (1..=count).map(|id| format!("{id},{}\n", 1_780_000_000 + id));
+        fs::write(
+            world.path("copy.csv"),
+            format!("id,copied\n{}", rows.collect::<String>()),
+        )
+        .unwrap();
+        let shown = world.expect_exit(0, "symbolon data hide research copy.csv --names-from copy.csv");
+        assert_eq!(shown.contains("'copied=remove'"), is_reported, "{shown}");
+    }
+}

@@ -265,4 +265,5 @@ async fn replacing_a_server_warns_of_the_protections_that_it_loses() {
     add("--data research --lock");
     assert!(!add("--lock --data=research").contains("loses"));
     assert!(add("--lock").contains("db loses --data,"));
+    assert!(add("--data research").contains("db loses --lock,"));
 }

@@ -369,7 +369,7 @@ impl Session {
         let mut tokenizer = self.tokenizer.lock();
         let fields = tokenizer.fields_with_wrong_forms();
         let fields = fields.map(|(field, counts)| (printable(field), counts)).collect();
-        tokenizer.reset_form_counts();
+        tokenizer.reset_counts();
         fields
     }
 

@@ -371,11 +371,15 @@ fn id_in_spreadsheet(text: &str) -> Option<&str> {
         .filter(|id| !id.is_empty())
 }
 
-/// Returns the id inside JSON's `"7"` or Python's `b'7'`.
+/// Returns the id inside JSON's `"7"`, Python's `b'7'`, `#7` or `+7`.
 fn id_in_literal(text: &str) -> Option<&str> {
     let between = |start: &str, end: char| text.strip_prefix(start)?.strip_suffix(end);
     between("\"", '"')
         .or_else(|| between("b'", '\''))
+        .or_else(|| {
+            text.strip_prefix(['#', '+'])
+                .filter(|id| id.bytes().all(|byte| byte.is_ascii_digit()))
+        })
         .filter(|id| !id.is_empty())
 }
 
@@ -478,6 +482,8 @@ mod tests {
             ("110105 19491231 002X", Some("11010519491231002X")),
             ("=\"00123\"", Some("123")),
             ("'00123", Some("123")),
+            ("#007", Some("7")),
+            ("+7", Some("7")),
             ("123.00", Some("123")),
             ("1001.0000000000", Some("1001")),
             ("1001,0", Some("1001")),

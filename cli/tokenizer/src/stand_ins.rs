@@ -6,7 +6,7 @@ use std::sync::Arc;
 use percent_encoding::utf8_percent_encode;
 
 use crate::birthdays::may_be_eastern_midnight;
-use crate::dates::{Shift, is_swapped_date};
+use crate::dates::{Shift, day_of, is_swapped_date};
 use crate::document::{Field, MemberName, MentionedPatients, Part};
 use crate::envelopes::{
     is_cursor, is_type_of_other_range, signals_error, with_fitting_wrapper, withheld_answer, withheld_error,
@@ -472,9 +472,11 @@ impl<'a> StandInWriter<'a> {
                     self.tokenizer.notices.add(NoticeKind::PartialDate, &field.rule.field);
                 }
                 let moved = shift.apply_to_text(value, field.rule.date_format.as_deref(), person, version)?;
-                // A year or a month says little about the shift.
-                if shift == Shift::Earlier && moved != value && value.len() > "2026-03".len() {
-                    self.tokenizer.common_days.add(&field.rule.field, value, person.token());
+                if shift == Shift::Earlier
+                    && moved != value
+                    && let Some(day) = day_of(value, field.rule.date_format.as_deref())
+                {
+                    self.tokenizer.common_days.add(&field.rule.field, day, person.token());
                 }
                 moved
             }

@@ -260,9 +260,10 @@ impl Tokenizer {
         self.common_days.fields()
     }
 
-    /// Starts the counts of forms again.
-    pub fn reset_form_counts(&mut self) {
+    /// Starts the counts of forms and of common days again.
+    pub fn reset_counts(&mut self) {
         self.form_counts.clear();
+        self.common_days = CommonDays::default();
     }
 
     /// Remembers values that are about to be sent in place of stand-ins, so that no response shows them. `may_be_stored`

@@ -3,6 +3,7 @@
 use super::{Guess, Sample, SampleField, VALUES_MAX, WORDS_WITH_ID};
 use crate::common_days::CommonDay;
 use crate::date_guess::guess_date;
+use crate::dates::day_of;
 use crate::field_names::{
     has_fixed_format, has_own_text, is_foreign_key, is_kept_by_accident, is_word_for_people, is_word_for_relative,
     is_word_for_staff, kind_by_name, kind_of_parent, may_be_personal_heading, names_own_birthday, names_person,
@@ -131,11 +132,20 @@ impl SampleField {
     }
 
     /// Returns whether most records have the same day in a field whose normalized `name` says that a program has set it.
-    fn has_day_of_export(&self, name: &str) -> bool {
+    /// `guess` has the format of its dates.
+    fn has_day_of_export(&self, name: &str, guess: &Guess) -> bool {
         const WORDS: &str = "asof batch census creat etl export extract generat import ingest insert load modified process \
                              refresh report retriev run snapshot sync update valid";
+        let kind = match guess {
+            Guess::Unknown => None,
+            Guess::Kind(kind) => Some(kind),
+            Guess::Ambiguous(kinds) => kinds.first(),
+        };
+        let format = kind.and_then(|kind| kind.strip_prefix("date "));
         let mut days = CommonDay::default();
-        self.values.iter().for_each(|value| days.add(value));
+        for day in self.values.iter().filter_map(|value| day_of(value, format)) {
+            days.add(day);
+        }
         // Rails gives this day to a time without one.
         let is_only_time = |value: &String| value.starts_with("2000-01-01T");
         name.contains("time") && self.has_values() && self.values.iter().all(is_only_time)
@@ -277,9 +287,12 @@ impl SampleField {
             {
                 return guess;
             }
-            // The day of an export would reveal how far each person's dates are moved.
-            None if self.has_day_of_export(&name) => return Guess::Unknown,
-            None => return guess_date("date", &self.name, &self.values).unwrap_or(Guess::Unknown),
+            None => {
+                // The day of an export would reveal how far each person's dates are moved.
+                return guess_date("date", &self.name, &self.values)
+                    .filter(|guess| !self.has_day_of_export(&name, guess))
+                    .unwrap_or(Guess::Unknown);
+            }
         };
         Guess::Kind(kind.to_owned())
     }
