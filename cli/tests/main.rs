@@ -62,6 +62,7 @@ mod tokenization;
 mod tokenized_apis;
 mod tokenized_dates;
 mod tokenized_files;
+mod tokenized_losses;
 mod tokenized_relations;
 mod tokenized_sources;
 mod tokenized_tools;

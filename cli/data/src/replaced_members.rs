@@ -5,13 +5,12 @@ use std::sync::LazyLock;
 use http::Method;
 use regex::Regex;
 use symbolon_proxy::rules::AllowRule;
-use symbolon_tokenizer::field_names::precedes_person;
+use symbolon_tokenizer::field_names::{has_conditions, is_word_for_patient, precedes_person};
 use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{FIELD_GROUPS, Loss, Rules, Tokenizer, field_words, find_tokens};
 
 use crate::fhir_patches::element_replaced_by;
 use crate::named_people::{compile, has_things};
-use crate::write_conditions::has_conditions;
 use crate::written_dates::{only_finds_records, procedure_of};
 use crate::written_paths::{field_in_path, last_name_in};
 
@@ -28,7 +27,7 @@ pub(crate) fn may_update(subject: &str) -> bool {
     let has_word = |words: &[&str]| field_words(last_segment).iter().any(|word| words.contains(&&**word));
     has_word(&UPDATING_WORDS)
         || match subject.starts_with('/') {
-            true => has_id(last_segment) || ends_with_id_of_record(subject),
+            true => ends_with_id(subject),
             false => !has_word(&CREATING_WORDS),
         }
 }
@@ -74,6 +73,13 @@ fn has_id(segment: &str) -> bool {
         || segment.matches(char::is_numeric).count() >= DIGITS_MIN
         || segment.ends_with(')')
         || find_tokens(segment).next().is_some()
+}
+
+fn ends_with_id(path: &str) -> bool {
+    path.trim_end_matches('/')
+        .rsplit_once('/')
+        .is_some_and(|(_, last)| has_id(last))
+        || ends_with_id_of_record(path)
 }
 
 /// Returns whether `path` is like `/patients/P7`.
@@ -209,18 +215,18 @@ pub(crate) fn find_incomplete_object<'v>(path: &str, body: &'v Value, tokenizer:
     };
     // Rails wraps the fields of a record in its type, and JSON:API in `attributes`.
     let has_fields_of_record = |name: &str| {
-        precedes_person(name)
-            || FIELD_GROUPS.contains(&name)
-            || has_things(name)
-                && (path.is_empty()
-                    || field_words(path)
-                        .concat()
-                        .contains(field_words(name).concat().trim_end_matches('y')))
+        let is_in_path = || {
+            let words = field_words(path).concat();
+            path.is_empty() || words.contains(field_words(name).concat().trim_end_matches('y'))
+        };
+        // The `contact` for `/patients/7` is one of its fields.
+        let may_be_record = || is_word_for_patient(name) || name == "person" || !ends_with_id(path) || is_in_path();
+        precedes_person(name) && may_be_record() || FIELD_GROUPS.contains(&name) || has_things(name) && is_in_path()
     };
     let is_incomplete = |name: &str| !has_fields_of_record(name) && loss_of(name, tokenizer) == Some(Loss::Members);
     let mut stored_members = members
         .iter()
-        .filter(|(name, _)| !is_condition(name) && !ADDING_OPERATORS.contains(&&**name));
+        .filter(|(name, _)| !is_condition(name, tokenizer) && !ADDING_OPERATORS.contains(&&**name));
     stored_members.find_map(|(name, value)| match value {
         Value::Object(inner) if !inner.iter().all(is_operator) && is_incomplete(name) => Some(&**name),
         Value::Scalar(_) => parents_in_form(name).find(|parent| is_incomplete(parent)),
@@ -285,7 +291,7 @@ fn find_incomplete_member<'v>(body: &'v Value, tokenizer: &Tokenizer) -> Option<
     let path = body.member("path").and_then(Value::as_text);
     let is_in_member = matches!(operation, Some("add" | "replace" | "test"))
         && path.is_some_and(|path| path != "/" && find_tokens(path).next().is_none());
-    let mut stored_members = members.iter().filter(|(name, _)| !is_condition(name));
+    let mut stored_members = members.iter().filter(|(name, _)| !is_condition(name, tokenizer));
     stored_members.find_map(|(name, value)| match (name.as_str(), value) {
         // A FHIRPath Patch has its path in a `valueString`.
         ("from" | "path" | "valueString", Value::Scalar(path)) => member_in(path.as_str()),
@@ -315,9 +321,10 @@ fn find_incomplete_member<'v>(body: &'v Value, tokenizer: &Tokenizer) -> Option<
     })
 }
 
-/// Returns whether a member, or a parameter such as `where[ward]`, only selects records.
-fn is_condition(name: &str) -> bool {
-    has_conditions(name.split_once('[').map_or(name, |(first, _)| first))
+/// Returns whether a member, or a parameter such as `where[ward]`, only selects records. A study can have `criteria` too.
+fn is_condition(name: &str, tokenizer: &Tokenizer) -> bool {
+    let name = name.split_once('[').map_or(name, |(first, _)| first);
+    has_conditions(name) && loss_of(name, tokenizer) <= Some(Loss::Unknown)
 }
 
 /// Returns the `patient` and the `home` of `patient[home][city]`, with which a form sends an object.

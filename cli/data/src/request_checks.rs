@@ -97,7 +97,7 @@ impl Session {
     fn check_dates(&self, origin: &Origin) -> Result<(), Error> {
         match &origin.unsafe_fields.with_moved_date {
             Some(field) if self.tokenizer.lock().keys().version() == KeyVersion::Two => Err(usage(format!(
-                "'{}' repeats a note whose dates were moved or removed, or that has changed around a token, and a write would store it so; send only your own text",
+                "'{}' repeats the marker for a hidden value, or a note whose dates were moved or that has changed around a token, and a write would store it so; send only your own text",
                 printable(field)
             ))),
             _ => Ok(()),
@@ -265,7 +265,7 @@ impl Session {
             }
             if let Some(field) = &origin.unsafe_fields.copied_field {
                 return Err(usage(format!(
-                    "this patch copies '{}' to another field, whose rule could show its real value; write the value itself",
+                    "this write copies '{}' to another field, whose rule could show its real value; write the value itself",
                     printable(field)
                 )));
             }

@@ -7,11 +7,6 @@ use symbolon_tokenizer::json::Value;
 
 use crate::named_people::{Reach, compile, is_widening};
 
-/// Returns whether a member of this name only selects records. A patient's `conditions` are stored.
-pub(crate) fn has_conditions(name: &str) -> bool {
-    ["where", "filter", "filters", "criteria", "selector", "query"].contains(&name.trim_start_matches('$'))
-}
-
 /// Returns whether a member is like the neutrophils in `"NE": 4.1` or the theatre in `"OR": "Room 3"`.
 pub(crate) fn may_be_abbreviation((name, value): &(String, Value)) -> bool {
     let is_plain =

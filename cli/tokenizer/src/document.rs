@@ -9,6 +9,7 @@ use crate::envelopes::{Failure, is_field_of_outcome, is_group_of_people, is_word
 use crate::fhir::Mask;
 use crate::field_words::field_words;
 use crate::free_text::KEPT_DIGITS_MAX;
+use crate::incomplete_members::RemovedMembers;
 use crate::json::{Scalar, Value, is_number};
 use crate::keys::{KeyVersion, Keys, PersonToken};
 use crate::name_owners::class_for_name_of;
@@ -62,6 +63,7 @@ pub struct Document {
     pub(crate) omission: Option<Notice>,
     /// The personal values that are removed, each with its person and the class that its name suggests.
     pub(crate) removed_values: Vec<(usize, ValueClass, String)>,
+    pub(crate) removed_members: RemovedMembers,
     pub(crate) undecided_members: Vec<UndecidedMember>,
 }
 

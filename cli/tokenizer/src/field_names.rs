@@ -278,6 +278,11 @@ pub fn precedes_person(name: &str) -> bool {
     is_word_for_people(&name) || names_person(&name)
 }
 
+/// Returns whether a member of this name only selects records. A patient's `conditions` are stored.
+pub fn has_conditions(name: &str) -> bool {
+    ["where", "filter", "filters", "criteria", "selector", "query"].contains(&name.trim_start_matches('$'))
+}
+
 /// Returns whether an object under this name is the person whom the members beside it describe.
 pub(crate) fn is_subject_of_record(name: &str) -> bool {
     let name = normalize(name);

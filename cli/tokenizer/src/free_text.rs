@@ -611,9 +611,9 @@ impl StandInWriter<'_> {
                 || next_start == Some(finding.range.end);
             let is_token = stand_in.starts_with("TKN-");
             stand_in.extend((has_suffix && is_token).then_some(' '));
-            // The token alone would turn back, and not the space or the lost markup.
+            // The token alone would turn back, and not the space, the lost markup or the escapes.
             if is_token
-                && (has_suffix || written.contains('<'))
+                && (has_suffix || written.contains('<') || value != written)
                 && self.tokenizer.serves_prompts
                 && !self.fields.is_empty()
             {

@@ -9,9 +9,9 @@ use crate::csv::SEPARATORS;
 use crate::keys::{Person, PersonToken};
 use crate::known_person::{KnownPerson, NAME_WORDS_MAX, VALUE_CHARS_MIN, is_code_or_date, is_initial};
 use crate::name_matches::{
-    continued_names, find_single_characters, find_with_other_punctuation, find_with_umlauts, is_single_character,
-    joins_two_names, last_word_of_preview, remove_negations, retain_initials_of, split_at_fields, without_middle_names,
-    without_overlaps,
+    continued_names, find_cut_value, find_single_characters, find_with_other_punctuation, find_with_umlauts,
+    is_single_character, joins_two_names, last_word_of_preview, remove_negations, retain_initials_of, split_at_fields,
+    without_middle_names, without_overlaps,
 };
 use crate::nearby_values::BirthdayIndex;
 use crate::numbers::find_regrouped;
@@ -371,7 +371,7 @@ impl KnownValues {
                 has_joined_name |= names.len() > count && !is_initial(first) && !is_initial(second);
             }
         }
-        let cut_name = last_word_of_preview(text).filter(|range| {
+        let cut_name = last_word_of_preview(text, &names).filter(|range| {
             let start = fold(&text[range.clone()]);
             kind == Kind::Text && own_words().any(|word| word.starts_with(&start))
         });
@@ -384,6 +384,7 @@ impl KnownValues {
             for (class, value) in values.take(REGROUPED_VALUES_MAX) {
                 let ranges = find_with_other_separators(value, &folded.text)
                     .chain(find_street(value, &folded.text))
+                    .chain(find_cut_value(value, &folded.text))
                     .filter_map(|range| folded.whole_words(range));
                 let room = (REPLACEMENTS_MAX + 1).saturating_sub(others.len());
                 others.extend(

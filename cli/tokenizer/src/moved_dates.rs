@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use crate::dates::{day_of, find_iso_dates};
 use crate::escapes::unescape;
+use crate::fhir::MASKED;
 use crate::free_text::REMOVED;
 use crate::keys::{PersonToken, find_tokens};
 use crate::recent::Recent;
@@ -54,7 +55,7 @@ impl MovedDates {
     pub(crate) fn remember(&mut self, note: &str) {
         let note = unescape(note);
         if note.contains(REMOVED) {
-            self.0.insert(REMOVED.to_owned(), (), 1);
+            self.remember_mask(REMOVED);
         }
         for date in find_iso_dates(&note) {
             let ([before, after], date) = (letters_around(&note, date.clone()), &note[date]);
@@ -65,6 +66,11 @@ impl MovedDates {
                 self.0.insert(format!("{after}>{date}"), (), 1);
             }
         }
+    }
+
+    /// Remembers that `word` was shown in place of a value.
+    pub(crate) fn remember_mask(&mut self, word: &str) {
+        self.0.insert(word.to_owned(), (), 1);
     }
 
     /// Remembers a `stand_in` that would not turn back into what it has replaced, with the beginning of the `following` text.
@@ -92,7 +98,8 @@ impl MovedDates {
                 .filter(|end| *end > token.end || *end == text.len() && token.start > 0);
             ends.any(|end| self.0.get(&text[token.start..end]).is_some())
         };
-        text.contains(REMOVED) && self.0.get(&REMOVED.to_owned()).is_some()
+        text.contains(REMOVED) && self.0.get(REMOVED).is_some()
+            || text == MASKED && self.0.get(MASKED).is_some()
             || find_tokens(&text).any(begins_changed_passage)
             || find_iso_dates(&text).any(|date| {
                 let ([before, after], date) = (letters_around(&text, date.clone()), &text[date]);

@@ -199,15 +199,27 @@ pub(crate) fn find_single_characters<'a>(
         .take(REPLACEMENTS_MAX + 1)
 }
 
-/// Returns the last word of `text`, if that may be the beginning of a name at which a preview was cut off.
-pub(crate) fn last_word_of_preview(text: &str) -> Option<Range<usize>> {
+/// Returns the last word of `text`, if that may be the beginning of a name at which a preview was cut off. After
+/// one of the `names` that were found, two letters suffice.
+pub(crate) fn last_word_of_preview(text: &str, names: &[Finding]) -> Option<Range<usize>> {
     /// With dots after it, one letter less suffices.
     const LETTERS_MIN: usize = 6;
     let without_dots = text.strip_suffix("...").or(text.strip_suffix('…'));
     let start = without_dots.unwrap_or(text);
     let word = start.rsplit(|sign: char| !sign.is_alphabetic()).next()?;
     let is_long = word.chars().count() + usize::from(without_dots.is_some()) >= LETTERS_MIN;
-    (is_long && word.starts_with(char::is_uppercase)).then(|| start.len() - word.len()..start.len())
+    let range = start.len() - word.len()..start.len();
+    let continues_name = || word.chars().nth(1).is_some() && names.iter().any(|name| name.range.end + 1 == range.start);
+    (word.starts_with(char::is_uppercase) && (is_long || continues_name())).then_some(range)
+}
+
+/// Returns the end of a folded `text`, if a preview was cut off there inside a known number, id or address, its `value`.
+pub(crate) fn find_cut_value(value: &str, text: &str) -> Option<Range<usize>> {
+    const BYTES_MIN: usize = 7;
+    let text = text.trim_end_matches(['.', '…']);
+    let starts = (BYTES_MIN..value.len()).rev().filter_map(|length| value.get(..length));
+    let mut starts = starts.filter(|start| text.ends_with(start) && start.contains(char::is_numeric));
+    starts.next().map(|start| text.len() - start.len()..text.len())
 }
 
 /// Returns findings that cover all `matches`, and do not overlap. A name whose words are closer together wins, and another

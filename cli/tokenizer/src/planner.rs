@@ -19,6 +19,7 @@ use crate::field_names::{
 };
 use crate::groups::{has_similar_cases, is_group, is_other_person, may_be_other_person};
 use crate::implied_owners::{Evidence, ImpliedOwner, people_in_framework};
+use crate::incomplete_members::RemovedMembers;
 use crate::json::{Value, is_identifier};
 use crate::keyed_records::maps_with_keys_of_people;
 use crate::keys::{KeyVersion, Keys, PersonToken};
@@ -62,6 +63,7 @@ pub(crate) struct Planner<'a> {
     /// The person for each time that an id has appeared.
     pub(crate) appearances: Vec<usize>,
     pub(crate) removed_values: Vec<(usize, ValueClass, String)>,
+    pub(crate) removed_members: RemovedMembers,
     pub(crate) undecided_members: Vec<UndecidedMember>,
     /// The number of FHIR resources and of other items of lists that have begun.
     pub(crate) resource_count: u32,
@@ -109,6 +111,7 @@ impl<'a> Planner<'a> {
             omission: None,
             appearances: Vec::new(),
             removed_values: Vec::new(),
+            removed_members: RemovedMembers::new(),
             undecided_members: Vec::new(),
             resource_count: 0,
             ruled_count: 0,
@@ -147,6 +150,7 @@ impl<'a> Planner<'a> {
             mentioned_patients: self.mentioned_patients,
             omission: self.omission,
             removed_values: self.removed_values,
+            removed_members: self.removed_members,
             undecided_members: self.undecided_members,
         }
     }
@@ -178,7 +182,7 @@ impl<'a> Planner<'a> {
 
     pub(crate) fn plan(&mut self, value: Value, place: Place<'_>) -> Part {
         match (value, place.rule) {
-            (_, Some(rule)) if rule.kind == Kind::Remove => Part::Removed,
+            (value, Some(rule)) if rule.kind == Kind::Remove => self.plan_removal(&value, place),
             (Value::Null, Some(_)) if !place.is_fhir => Part::Empty(Value::Null),
             // In GraphQL, this means that nobody was found.
             (Value::Null, None)

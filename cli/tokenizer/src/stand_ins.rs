@@ -15,6 +15,7 @@ use crate::fhir::{Definition, Reference, VERSION_ELEMENTS, may_have_id_in_url, r
 use crate::field_names::is_foreign_key;
 use crate::field_words::field_words;
 use crate::free_text::KEPT_DIGITS_MAX;
+use crate::incomplete_members::have_id;
 use crate::json::{Scalar, Value, is_number};
 use crate::keys::{KeyVersion, Person, PersonToken, TagKey, find_tokens, is_name_token};
 use crate::name_owners::{has_other_owner, is_role_at_work};
@@ -153,6 +154,7 @@ impl<'a> StandInWriter<'a> {
             && (members.iter().any(is_known)
                 || self.lacks_key && members.iter().any(|(_, part)| self.is_unowned_object(part)));
         let is_map_by_id = !members.iter().any(is_known);
+        let has_id = self.tokenizer.serves_prompts && have_id(members);
         for (name, part) in members {
             let is_entry = match name {
                 MemberName::Personal(name) => {
@@ -172,7 +174,9 @@ impl<'a> StandInWriter<'a> {
                 false => self.render(part)?,
             };
             if let Some(name) = name.printable().filter(|_| self.tokenizer.serves_prompts) {
-                self.tokenizer.incomplete_members.remember(name, part, value.as_ref());
+                self.tokenizer
+                    .incomplete_members
+                    .remember(name, part, value.as_ref(), has_id);
             }
             if matches!(part, Part::Doubtful(inner) if inner.is_withheld(self.people)) {
                 self.note_removal(NoticeKind::DoubtfulMember, name.printable().unwrap_or("(unnamed)"));
@@ -201,7 +205,10 @@ impl<'a> StandInWriter<'a> {
                 }
                 (MemberName::Field(position), Some(value), _) => self.render_key(*position).map(|name| (name, value)),
                 (MemberName::Known(name), Some(value), _) => Some((name.clone(), value)),
-                (MemberName::Known(name), None, Part::Required(_, mask)) => Some(mask.member(name)),
+                (MemberName::Known(name), None, Part::Required(_, mask)) => {
+                    self.tokenizer.moved_dates.remember_mask(mask.word(name));
+                    Some(mask.member(name))
+                }
                 // Without it, a failure would pass for an empty result.
                 (MemberName::Known(name) | MemberName::Plain(name), None, part)
                     if signals_error(name)
@@ -336,7 +343,7 @@ impl<'a> StandInWriter<'a> {
             _ => {}
         }
         // The string `12.0` has the token of 12, but an API would not find it under that.
-        if let (Kind::Id, Scalar::Text(text), Some(given)) =
+        if let (Kind::Id | Kind::IntegerId, Scalar::Text(text), Some(given)) =
             (field.kind, &field.value, self.stand_ins.get_mut(position))
         {
             text.trim().clone_into(&mut given.value);

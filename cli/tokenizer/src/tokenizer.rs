@@ -444,6 +444,9 @@ impl Tokenizer {
         }
         let rendered = writer.render(&document.root);
         if let Ok(value) = &rendered {
+            for (name, loss, is_in_record) in &document.removed_members {
+                self.incomplete_members.remember_loss(name, *loss, *is_in_record);
+            }
             self.incomplete_members
                 .remember_list_at(&lookups.api_path, &document.root, value.as_ref());
         }

@@ -109,3 +109,41 @@ fn an_id_that_a_prompt_spells_differently_keeps_its_owner() {
         Some(run.tokenizer.keys().person_token("7"))
     );
 }
+
+#[test]
+fn a_note_that_was_cut_off_loses_the_beginning_of_a_known_value() {
+    for (note, expected) in [
+        ("Mrs Carmen Okafo", "Mrs _ _"),
+        ("id is 123-45-67...", "id is _..."),
+        ("Carmen: Ok", "_: Ok"),
+    ] {
+        let record = json!({"id": 1, "name": "Carmen Okafor", "ssn": "123-45-6789", "note": note});
+        let shown = Run::new("id=person; name=name; ssn=id; note=text").json(&record);
+        assert_eq!(blank(shown["note"].as_str().unwrap()), expected);
+    }
+}
+
+#[test]
+fn an_integer_turns_back_with_an_exponent_unless_it_stands_for_two_ids() {
+    let mut run = Run::with_keys(rules("patient_id=person; ticket=id integer"), false, KeyVersion::Two);
+    let shown = run.json(&json!({"patient_id": 1, "ticket": "1"}));
+    let ticket = shown["ticket"].as_str().unwrap();
+    let with_exponent = format!("{:e}", ticket.parse::<f64>().unwrap());
+    assert_eq!(run.issued.restore(&with_exponent).unwrap(), "1");
+    run.json(&json!({"patient_id": 2, "ticket": "1.0"}));
+    assert!(run.issued.restore(ticket).is_err());
+}
+
+#[test]
+fn a_masked_element_is_not_written_back() {
+    let mut run = fhir_run(false);
+    assert!(!run.tokenizer.has_moved_date_in("masked") && !run.tokenizer.has_moved_date_in("[removed]"));
+    run.json(
+        &json!({"resourceType": "Observation", "status": "final", "subject": {"reference": "Patient/8"},
+        "note": [{"text": "never with aspirin"}], "component": [{"valueDateTime": "1970-01-01"}]}),
+    );
+    assert!(run.tokenizer.has_moved_date_in("masked") && run.tokenizer.has_moved_date_in("[removed]"));
+    for name in ["note", "component"] {
+        assert!(run.tokenizer.loss_of_member(name) == Some(symbolon_tokenizer::Loss::Values));
+    }
+}

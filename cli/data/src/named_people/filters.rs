@@ -14,7 +14,7 @@ const WIDENING_WORDS: [&str; 24] = [
 ];
 
 /// The words that frameworks put around the name of a field by which they filter.
-const SYNTAX_WORDS: [&str; 22] = [
+const SYNTAX_WORDS: [&str; 21] = [
     "",
     "selector",
     "filter",
@@ -30,7 +30,6 @@ const SYNTAX_WORDS: [&str; 22] = [
     "in",
     "_in",
     "exact",
-    "Patient",
     "sysparm_query",
     "params",
     "query",
@@ -111,7 +110,9 @@ pub(super) fn in_filter(filter: &str, subject: &str, rules: &Rules, ids: &mut Ve
             0 => has_operator && !is_widening(word),
             _ => is_in_list || word.starts_with(|sign: char| sign.is_ascii_digit()),
         };
-        if !is_syntax(word) {
+        // FHIR states a type in `subject:Patient`.
+        let is_skipped = is_syntax(word) || word == "Patient" && count_since_name == Some(0);
+        if !is_skipped {
             count_since_name = match count_since_name.filter(is_id) {
                 Some(count) => {
                     add(word, &mut named);
@@ -121,7 +122,7 @@ pub(super) fn in_filter(filter: &str, subject: &str, rules: &Rules, ids: &mut Ve
             };
         }
         let is_operator = ["eq", "equals", "in"].contains(&word.trim_start_matches(['$', '_']));
-        has_operator = has_operator && (is_syntax(word) || is_call) || is_operator || part.ends_with(['=', ':']);
+        has_operator = has_operator && (is_skipped || is_call) || is_operator || part.ends_with(['=', ':']);
         // In `eq(patient_id,7)`, the operator precedes the name.
         is_call = is_operator && part.ends_with('(');
         // The ids of a list end with its bracket.

@@ -12,6 +12,7 @@ mod sql_equalities;
 mod sql_joins;
 mod sql_parser;
 mod sql_rows;
+mod sql_sources;
 mod sql_writes;
 mod statements;
 #[cfg(test)]
@@ -144,8 +145,10 @@ pub(crate) fn in_form(form: &str, path: &str, rules: &Rules, ids: &mut Vec<Strin
         let parts = name.split("__").flat_map(|part| part.split(['[', ']', ':', '.']));
         let (mut named, is_widened) = (Vec::new(), parts.clone().any(is_widening));
         let is_widened = is_widened || name.starts_with('-') || name.contains(['!', '<', '>']);
+        // FHIR states a type in `subject:Patient`.
+        let is_type = |part: &str| part == "Patient" && name.contains(":Patient");
         let parts: Vec<&str> = parts
-            .filter(|part| !is_syntax(part) && part.parse::<u32>().is_err())
+            .filter(|part| !is_syntax(part) && !is_type(part) && part.parse::<u32>().is_err())
             .collect();
         match parts.as_slice() {
             [name] if is_about_request(name, &values, rules) => {}
@@ -411,14 +414,13 @@ pub(crate) fn in_json(json: &Value, subject: &str, rules: &Rules, ids: &mut Vec<
                     // This can be a direction, or the patient of an order.
                     || is_word_for_order(name) && are_flags(members);
                 for (member, value) in members {
-                    let names =
-                        if is_syntax(member) && !precedes_person(member) || member == "data" && precedes_person(name) {
-                            [parent, name]
-                        } else if name.is_empty() {
-                            [parent, member]
-                        } else {
-                            [name, member]
-                        };
+                    let names = if is_syntax(member) || member == "data" && precedes_person(name) {
+                        [parent, name]
+                    } else if name.is_empty() {
+                        [parent, member]
+                    } else {
+                        [name, member]
+                    };
                     let mut named = Vec::new();
                     match (member.trim_start_matches('$'), value) {
                         (name, Value::Scalar(Scalar::Text(filter)))

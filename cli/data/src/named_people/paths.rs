@@ -31,7 +31,7 @@ const SELECTING_WORDS: &str = "current filter get history last latest lookup man
 /// The extensions that say in which format, or by which program, a path is answered.
 const EXTENSIONS: [&str; 7] = [".csv", ".tsv", ".ndjson", ".jsonl", ".php", ".aspx", ".jsp"];
 /// The words that can follow the name of what a path or a tool returns.
-pub(super) const FILLER_WORDS: [&str; 7] = ["", "by", "id", "json", "details", "info", "record"];
+pub(super) const FILLER_WORDS: [&str; 8] = ["", "by", "id", "pk", "json", "details", "info", "record"];
 
 /// Returns how certain it is that `subject`, a path or a tool, returns somebody's things, unless it returns people.
 /// `names_people` says whether the request names anybody.

@@ -1,5 +1,6 @@
 //! Finds the columns in which SQL statements store their values.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::ops::ControlFlow;
 use std::sync::LazyLock;
@@ -13,6 +14,7 @@ use symbolon_tokenizer::Rules;
 
 use super::sql_conditions::Reach;
 use super::sql_parser::{last_part, with_statements};
+use super::sql_sources::source_columns;
 use super::statements::compile;
 
 /// A value that a statement stores.
@@ -22,6 +24,8 @@ pub(crate) struct StoredValue {
     pub(crate) column: Option<String>,
     /// The strings and numbers of its expression. Those in a comparison only select rows, and are left out.
     pub(crate) literals: Vec<String>,
+    /// The columns whose values its expression can return.
+    pub(crate) sources: BTreeSet<String>,
     pub(crate) has_placeholder: bool,
     pub(crate) reach: Reach,
 }
@@ -30,7 +34,7 @@ pub(crate) struct StoredValue {
 pub(crate) fn stored_values(sql: &str, rules: &Rules) -> Option<Vec<StoredValue>> {
     // Most texts of a request are not SQL, and parsing is slow.
     static VERB: LazyLock<Regex> =
-        LazyLock::new(|| compile(r"(?i-u)(?:^|[;()/\n])\s*(?:insert|replace|merge|update|delete|create)\s"));
+        LazyLock::new(|| compile(r"(?i-u)(?:^|[;()/\n])\s*(?:insert|replace|merge|update|delete|create|alter)\s"));
     VERB.is_match(sql).then_some(())?;
     with_statements(sql, |statements| {
         let mut writes = Writes {
@@ -111,6 +115,8 @@ impl Visitor for Writes<'_> {
             }
             Statement::Merge(_) => self.add(None, statement),
             Statement::CreateTable(table) if let Some(query) = &table.query => self.add(None, query),
+            // The default of a column is stored in its rows.
+            Statement::CreateTable(_) | Statement::AlterTable(_) => self.add(None, statement),
             Statement::CreateView(view) => self.add(None, &view.query),
             Statement::Delete(_) => {}
             _ => return ControlFlow::Continue(()),
@@ -126,6 +132,7 @@ impl Writes<'_> {
         self.values.push(StoredValue {
             column: column.map(|name| last_part(name).to_owned()),
             literals: literals.texts,
+            sources: source_columns(expression),
             has_placeholder: literals.placeholder_count > 0,
             reach: self.reach,
         });
@@ -286,6 +293,8 @@ mod tests {
                 "update visits set code = n.a from (values ('x')) n(a) where id = 1",
                 None,
             ),
+            ("alter table visits add column status text default 'x'", None),
+            ("create table flags (status text default 'x')", None),
             ("create table flags as select 'x' as status", None),
             (
                 "with s as (select 'x' a) insert into visits (code) select a from s",

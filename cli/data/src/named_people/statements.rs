@@ -84,6 +84,30 @@ pub(crate) fn without_comments(statement: &str) -> Cow<'_, str> {
     }
 }
 
+/// Returns the tables that an SQL statement reads, under their aliases and their own names in lower case.
+fn tables_by_alias(statement: &str) -> HashMap<String, &str> {
+    static KEYWORD: LazyLock<Regex> = LazyLock::new(|| compile(r"(?i-u)\b(?:from|join)\s|,"));
+    static TABLE: LazyLock<Regex> =
+        LazyLock::new(|| compile(r#"(?i-u)^\s{0,64}(?:[\w"`]{1,64}\.)?["`\[]?(\w+)["`\]]?\s+(?:as\s+)?["`\[]?(\w+)"#));
+    let rests = KEYWORD.find_iter(statement).map(|keyword| &statement[keyword.end()..]);
+    let pairs = rests.filter_map(|rest| Some(TABLE.captures(rest)?.extract().1));
+    let names = pairs.flat_map(|[table, alias]| [table, alias].map(|name| (name.to_lowercase(), table)));
+    names.collect()
+}
+
+/// Returns the `p` of the `p.` with which the text `before` a column ends, in lower case.
+fn qualifier_in(before: &str) -> Option<String> {
+    const QUOTES: [char; 4] = ['"', '`', '[', ']'];
+    let before = before
+        .trim_end_matches(QUOTES)
+        .strip_suffix('.')?
+        .trim_end_matches(QUOTES);
+    let name = before
+        .rsplit(|sign: char| !sign.is_alphanumeric() && sign != '_')
+        .next();
+    name.map(str::to_lowercase)
+}
+
 /// Returns the table that an SQL statement changes.
 fn written_table(statement: &str) -> Option<&str> {
     static TABLE: LazyLock<Regex> = LazyLock::new(|| {
@@ -142,10 +166,12 @@ pub(super) fn in_statement(statement: &str, request: &Value, rules: &Rules, ids:
     let mut may_select_others = table.is_none()
         || count_words(statement, &["or", "xor", "not", "when", "false"]) > 0
         || ["--", "/*", "||"].iter().any(|signs| statement.contains(signs));
-    let conditions = CONDITION.captures_iter(statement);
+    let (conditions, aliases) = (CONDITION.captures_iter(statement), tables_by_alias(statement));
     let names_person = |(name, _): &(Match<'_>, Match<'_>)| {
         let subject = if is_sql {
-            table.or(written_table)
+            table
+                .or_else(|| aliases.get(&qualifier_in(&statement[..name.start()])?).copied())
+                .or(written_table)
         } else {
             enclosing_field(&statement[..name.start()])
                 .map(|field| type_of_node(field, &statement[name.end()..]).unwrap_or(field))
@@ -526,6 +552,16 @@ mod tests {
                 "SELECT 1 FROM patients p, visits v WHERE v.id = 3 AND v.patient_id = 7",
                 "7 ",
             ),
+            (
+                "SELECT v.code FROM patients AS p JOIN visits v ON v.patient_id = p.id WHERE p.id = 7",
+                "7 ",
+            ),
+            (
+                r#"SELECT code FROM visits v, patients WHERE v.id = 3 AND "patients"."id" = 7"#,
+                "7 ",
+            ),
+            ("{ Patient(id: 7) { code } }", "7 "),
+            ("{ patients_by_pk(id: 7) { code } }", "7 "),
             ("SELECT 1 FROM patients WHERE id IN (SELECT patient_id FROM visits)", ""),
             (r#"{ patient(id: "7") { code } ward(id: 3) { code } }"#, "7 "),
             (

@@ -383,3 +383,17 @@ fn a_sign_or_a_neighbour_can_widen_a_condition_and_a_client_can_be_a_program() {
         assert_eq!(ids.join(" "), expected, "{body}");
     }
 }
+
+#[test]
+fn a_patient_with_a_capital_letter_is_named_too() {
+    for query in [
+        "Patient=2",
+        "filter[Patient][id]=2",
+        "subject:Patient=2",
+        "_filter=subject:Patient+eq+2",
+    ] {
+        let mut ids = Vec::new();
+        in_form(query, "/visits", &Rules::default(), &mut ids);
+        assert_eq!(ids, ["2"], "{query}");
+    }
+}

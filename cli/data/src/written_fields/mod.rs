@@ -1,11 +1,12 @@
 //! Finds the fields of a request that must not be stored as they are.
 
+mod copies;
 mod false_values;
 mod replacements;
 
 use std::collections::BTreeSet;
 
-use symbolon_tokenizer::field_names::is_word_for_person;
+use symbolon_tokenizer::field_names::{has_conditions, is_word_for_person};
 use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{
     PersonToken, RestoredValue, Tokenizer, find_tokens, is_integer_stand_in, is_name_token, with_plain_hyphens,
@@ -20,7 +21,7 @@ use crate::named_people::{
 };
 use crate::replaced_members::is_replacing_statement;
 use crate::update_expressions::updated_attributes;
-use crate::write_conditions::{has_conditions, may_be_abbreviation, reach_of_mutation, widens_selection};
+use crate::write_conditions::{may_be_abbreviation, reach_of_mutation, widens_selection};
 use crate::write_scripts::{defines_variables, is_write_command, is_write_script, names_in};
 use crate::written_dates::{DatePlace, WrittenDates, date_in_items, is_searching_call, only_finds_records};
 use crate::written_notes::{NoteChecker, RecordOwners, WrittenNotes};
@@ -78,7 +79,7 @@ pub(crate) struct UnsafeFields {
     pub(crate) may_update: bool,
     /// A list or an object that the request replaces, although it was not shown whole.
     pub(crate) incomplete_member: Option<String>,
-    /// A field with hidden values that a patch copies to another one.
+    /// A field with hidden values that the request copies to another one.
     pub(crate) copied_field: Option<String>,
     pub(crate) notes: WrittenNotes,
     /// A field that repeats a passage of a note in which a date was moved.
@@ -334,7 +335,7 @@ impl<'a> FieldChecker<'a> {
                 let placeholders = statement.map(placeholder_names);
                 self.note_conditions(field, members);
                 let (is_patch, patched_path) = (members.iter().any(|(name, _)| name == "path"), path_in_patch(members));
-                self.check_copy(members);
+                self.check_copies(members);
                 self.note_dates_in_parts(field, members);
                 self.found.has_disguised_stand_in |= has_divided_number(members, self.tokenizer);
                 for (name, value) in members {
@@ -426,27 +427,6 @@ impl<'a> FieldChecker<'a> {
                 self.check_replacements("", &patch);
                 self.check_member("", &patch, true);
             }
-        }
-    }
-
-    /// Notes an operation of a JSON Patch that copies a hidden value to another field, whose rule may show it.
-    fn check_copy(&mut self, members: &[(String, Value)]) {
-        let text_of = |wanted: &str| {
-            members
-                .iter()
-                .find(|(name, _)| name == wanted)
-                .and_then(|(_, value)| value.as_text())
-        };
-        let (Some("copy" | "move"), Some(source), Some(target)) = (text_of("op"), text_of("from"), text_of("path"))
-        else {
-            return;
-        };
-        let [source, target] = [source, target].map(|path| names_in_path(path).collect::<Vec<_>>());
-        let rules = self.tokenizer.rules();
-        let is_kept = !rules.writes_fhir() && rules.keep_wherever_ruled(&source.join("."))
-            || source.len() == 1 && source.last().is_some_and(|name| self.is_kept(name));
-        if source != target && !is_kept {
-            self.found.copied_field.get_or_insert_with(|| source.join("."));
         }
     }
 
@@ -555,6 +535,7 @@ impl<'a> FieldChecker<'a> {
         }
         let (stored, has_values) = (stored_values(text, self.tokenizer.rules()), !self.restored.is_empty());
         self.note_stored_values(stored.as_deref().unwrap_or_default());
+        self.check_copied_columns(stored.as_deref().unwrap_or_default());
         self.found.has_whole_record |= is_replacing_statement(text);
         for value in stored.iter().flatten().filter(|_| has_values) {
             let text = value.literals.join(" ");

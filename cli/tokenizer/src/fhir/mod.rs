@@ -2,6 +2,7 @@
 
 mod definitions;
 mod kept_values;
+mod mask;
 mod planning;
 mod references;
 
@@ -9,9 +10,8 @@ use std::sync::LazyLock;
 
 pub(crate) use definitions::{Definition, Element};
 pub(crate) use kept_values::may_have_id_in_url;
-pub(crate) use planning::{
-    FhirPlace, Mask, imitates_resource, is_conditional_patch, is_not_applicable, new_patient_in,
-};
+pub(crate) use mask::{MASKED, Mask, is_mask};
+pub(crate) use planning::{FhirPlace, imitates_resource, is_conditional_patch, is_not_applicable, new_patient_in};
 pub(crate) use references::{Reference, identifier_of_patient, rewrite_query};
 
 use crate::rules::Rules;

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use super::references::is_type_of_things;
-use super::{Definition, Element, Reference, released_rules};
+use super::{Definition, Element, Mask, Reference, released_rules};
 use crate::dates::{Shift, is_date};
 use crate::document::Part;
 use crate::doubtful_members::UndecidedMember;
@@ -52,35 +52,6 @@ pub(crate) struct FhirPlace {
     pub(crate) names_thing: bool,
     /// Whether the value is outside the patient's own resource, or in one of its contacts.
     pub(crate) is_about_other: bool,
-}
-
-/// What takes the place of an element that cannot be shown, and must not be missing.
-#[derive(Clone, Copy)]
-pub(crate) struct Mask(&'static Element);
-
-impl Mask {
-    /// Returns the member that says that the element `name` is masked. Text gets words, which every client accepts.
-    pub(crate) fn member(self, name: &str) -> (String, Value) {
-        let extension = Value::Object(vec![
-            (
-                "url".to_owned(),
-                Value::text("http://hl7.org/fhir/StructureDefinition/data-absent-reason"),
-            ),
-            ("valueCode".to_owned(), Value::text("masked")),
-        ]);
-        let masked = Value::Object(vec![("extension".to_owned(), Value::Array(vec![extension]))]);
-        let (name, value) = match self.0.target {
-            "text" | "label" | "alias" => (name.to_owned(), Value::text("[removed]")),
-            // Each choice that allows bytes allows a string too.
-            _ if name == "valueBase64Binary" => ("valueString".to_owned(), Value::text("[removed]")),
-            _ if self.0.is_primitive() => (format!("_{name}"), masked),
-            _ => (name.to_owned(), masked),
-        };
-        match self.0.is_repeated {
-            true => (name, Value::Array(vec![value])),
-            false => (name, value),
-        }
-    }
 }
 
 impl<'a> Planner<'a> {

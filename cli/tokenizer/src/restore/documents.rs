@@ -2,7 +2,7 @@
 
 use serde_json::value::RawValue;
 
-use super::IssuedStandIns;
+use super::{IssuedStandIns, expanded_integer};
 use crate::Error;
 use crate::field_names::{is_foreign_key, precedes_person};
 use crate::json::{EditedJson, Node, Scalar, Value, is_number, names_and_values, parse_raw};
@@ -68,7 +68,7 @@ impl IssuedStandIns {
                 edited.replace(raw, &value, restored);
             }
             Node::Scalar(value) => {
-                let integer = expanded_integer(&value);
+                let integer = expanded_integer(value.as_str()).filter(|_| matches!(value, Scalar::Literal(_)));
                 let text = integer.as_deref().unwrap_or(value.as_str());
                 let restored = self.restore(text)?;
                 let field = place.id_field.filter(|_| place.level > place.typed_levels);
@@ -132,13 +132,6 @@ impl IssuedStandIns {
 
 fn is_document_with_token(text: &str) -> bool {
     text.trim_start().starts_with(['{', '[']) && text.contains("TKN-") && Value::parse(text).is_ok()
-}
-
-/// Returns the integer that `value` writes with an exponent, as Java does in `1.23456789E8`.
-fn expanded_integer(value: &Scalar) -> Option<String> {
-    let Scalar::Literal(text) = value else { return None };
-    let number: f64 = Some(text).filter(|text| text.contains(['e', 'E']))?.parse().ok()?;
-    (number.fract() == 0.0 && (1e8..1e15).contains(&number)).then(|| number.to_string())
 }
 
 /// Returns whether a member of this `name` has ids.

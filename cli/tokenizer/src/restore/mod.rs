@@ -336,7 +336,8 @@ impl IssuedStandIns {
 
     /// Turns back the stand-ins in one argument, such as a query parameter or an SQL statement.
     pub fn restore(&mut self, argument: &str) -> Result<String, Error> {
-        let argument = &*with_plain_hyphens(argument);
+        let integer = expanded_integer(argument).filter(|integer| self.originals.get(integer).is_some());
+        let argument = &*with_plain_hyphens(integer.as_deref().unwrap_or(argument));
         // A mail program breaks a line after a hyphen.
         if argument.contains("TKN-\n") || argument.contains("TKN-\r\n") {
             return Err(Error::UnknownToken("the token that a line break divides".to_owned()));
@@ -513,6 +514,7 @@ impl IssuedStandIns {
             let number = &text[range.clone()];
             let value = match (digits_of(number).len(), &original.form) {
                 (length, _) if length < RESTORED_DIGITS.start => return Err(Error::ShortNumber(number.to_owned())),
+                _ if original.is_ambiguous => return Err(Error::AmbiguousToken(number.to_owned())),
                 (_, Form::Foreign) => return Err(Error::UnknownToken(number.to_owned())),
                 (length, Form::Digits) => with_digits(number, &format!("{:0>length$}", original.value)),
                 _ => original.value.clone(),
@@ -654,6 +656,12 @@ impl IssuedStandIns {
         }
         Ok(result)
     }
+}
+
+/// Returns the integer that `text` writes with an exponent, as Java does in `1.23456789E8`.
+fn expanded_integer(text: &str) -> Option<String> {
+    let number: f64 = Some(text).filter(|text| text.contains(['e', 'E']))?.parse().ok()?;
+    (number.fract() == 0.0 && (1e8..1e15).contains(&number)).then(|| number.to_string())
 }
 
 /// Returns the first of these `groups` of digits without the escape in `%27123-45-6789`, if they begin with one.

@@ -544,6 +544,11 @@ impl Rules {
         self.for_column(name).is_some()
     }
 
+    /// Returns whether a member of this name has a rule that replaces or removes its values.
+    pub fn hide(&self, name: &str) -> bool {
+        self.for_column(name).is_some_and(|rule| !rule.keeps_values())
+    }
+
     /// Returns whether the rule for any member of this name keeps it, or else some such members are kept, and none has
     /// another rule. A longer rule that replaces a member does not make the others safe to write.
     pub fn keep_wherever_ruled(&self, name: &str) -> bool {
