@@ -44,7 +44,7 @@ async fn a_name_is_not_stored_without_its_escapes() {
     let (api, agent) = start_writer(&world);
     api.respond(
         JSON_HEAD,
-        r#"{"id":7,"name":"Ann Müller","note":"see /M%C3%BCller.pdf"}"#.as_bytes(),
+        r#"{"id":7,"name":"Ann Müller","note":"/scans/M%C3%BCller.pdf"}"#.as_bytes(),
     );
     let record = agent.curl("$clinic/patients/7");
     let body = json!({"note": format!("{} ok", after(&record, r#""note":""#))});

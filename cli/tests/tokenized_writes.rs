@@ -341,7 +341,11 @@ async fn a_note_gets_only_its_own_persons_name_and_a_condition_or_a_search_is_no
             r#"{"command":"UPDATE visits USING TTL 9 SET note = \"NAME\""}"#,
             "cannot be checked",
         ),
-        ("visits", r#"{"note":"see IMG-[removed].jpg"}"#, "moved or removed"),
+        (
+            "visits",
+            r#"{"note":"see IMG-[removed].jpg"}"#,
+            "marker for a hidden value",
+        ),
     ] {
         agent.expect(&post(path, body), ["403", reason]);
     }

@@ -54,8 +54,13 @@ pub(crate) fn guess_date(kind: &str, name: &str, values: &[String]) -> Option<Gu
         .any(|word| name.to_lowercase().contains(word));
     // The doses 14-8-10 fit a format too. Programs that write dates with hyphens pad them.
     let may_be_doses = count(&|value| value.len() < "01-01-26".len() && value.matches('-').count() == 2) > 0;
+    // So does 8/6/10, which only the field's name tells from a date.
+    let names_doses = field_words(name)
+        .iter()
+        .any(|word| ["dosage", "dose", "doses", "insulin", "iu", "mg", "units"].contains(&&**word));
     let is_doubtful = |formats: &[&str]| {
         formats == ["YYYYMMDD"]
+            || names_doses && count(&|value| value.len() > "01/01/26".len()) == 0
             || may_be_version && formats.contains(&"DD.MM.YY")
             || may_be_doses && formats.contains(&"YY-MM-DD")
     };

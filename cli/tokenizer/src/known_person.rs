@@ -7,7 +7,8 @@ use unicode_normalization::UnicodeNormalization as _;
 use crate::keys::Person;
 use crate::name_owners::NamePart;
 use crate::numbers::{digits_of, without_country_code};
-use crate::ordinary_words::{CONNECTIVES, PARTICLES, TITLES, is_description, is_placeholder};
+use crate::ordinary_words::{CONNECTIVES, PARTICLES, TITLES, has_word_of_name, is_description, is_placeholder};
+use crate::person_ids::is_person_id;
 use crate::rules::Kind;
 use crate::text::{Replacement, fold, is_unspaced, words};
 use crate::units::without_dose;
@@ -138,7 +139,7 @@ impl KnownPerson {
         }
         let is_whole = || name.contains([' ', ',', '^']) || name.contains(is_unspaced);
         let is_complete = self.has_given_name && self.has_family_name;
-        if is_complete || !is_new && !self.names().any(|known| known == fold(name)) {
+        if is_complete || is_marker(name) || !is_new && !self.names().any(|known| known == fold(name)) {
             return;
         }
         self.has_given_name |= part.is_none_or(|part| part == NamePart::Given);
@@ -257,6 +258,14 @@ impl KnownPerson {
 /// Returns whether a field for names has something like `F12` or `2026-03-01`.
 pub(crate) fn is_code_or_date(name: &str) -> bool {
     name.contains(char::is_numeric) && name.matches(char::is_alphabetic).nth(2).is_none()
+}
+
+/// Returns whether a field for a name has `#N/A`, a number or an email address. Nan and Null are names.
+fn is_marker(name: &str) -> bool {
+    let mut signs = name.chars();
+    let is_word = signs.next().is_some_and(char::is_uppercase) && signs.all(char::is_lowercase);
+    let is_name = || is_person_id(name) && has_word_of_name(&fold(name)) && !is_code_or_date(name);
+    !(is_word && name != "Undefined" || name == "NA" || is_name())
 }
 
 pub(crate) fn is_initial(name: &str) -> bool {

@@ -35,6 +35,7 @@ mod keys;
 mod known_person;
 mod known_values;
 mod links;
+mod lost_owners;
 mod markup;
 mod member_names;
 mod moved_dates;

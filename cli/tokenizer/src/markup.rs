@@ -82,8 +82,24 @@ impl Markup {
         value.chars().map(escape).collect()
     }
 
+    /// Returns `value` as it must be written after the text `before` it, which may begin the value of an attribute.
+    pub(crate) fn escape_after(self, before: &str, value: &str) -> String {
+        let value = self.escape(value);
+        // XML turns these into spaces, and in HTML they end a value without quotation marks.
+        let is_lost = |sign: char| match self {
+            Self::Xml => "\t\r\n".contains(sign) && (before.ends_with("=\"") || before.ends_with("='")),
+            Self::Html => sign.is_ascii_whitespace() && before.ends_with('='),
+            Self::Markdown => false,
+        };
+        let escape = |sign: char| match is_lost(sign) {
+            true => format!("&#{};", u32::from(sign)),
+            false => sign.to_string(),
+        };
+        value.chars().map(escape).collect()
+    }
+
     /// Returns `value` as text in this language.
-    pub(crate) fn escape(self, value: &str) -> String {
+    fn escape(self, value: &str) -> String {
         let escapes: &[(&str, &str)] = match self {
             Self::Html | Self::Xml => &[
                 ("&", "&amp;"),

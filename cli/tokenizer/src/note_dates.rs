@@ -21,8 +21,8 @@ const MONTH: &str = "(?:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]{0,
 /// What stands between the two ends of a period, or between the days of a list.
 const CONNECTIVE: &str = " ?(?:[-–—/&]|to|and|or|through|thru|until|till|bis) ?(?:the )?";
 /// The words after which a number is a day, apart from those like "admitted".
-const WORDS_BEFORE_DAY: &str = "after and appointment before between born by date due from of on or seen since the through till to until \
-                                visit mon tue wed thu fri sat sun";
+const WORDS_BEFORE_DAY: &str = "after appointment before between born by date due from on or seen since the through till until visit \
+                                mon tue wed thu fri sat sun";
 
 /// A date in a note.
 pub(crate) struct NoteDate {
@@ -285,6 +285,22 @@ pub(crate) fn touches_word(text: &str, range: &Range<usize>) -> bool {
 
 /// Returns whether a number after the text `before` it is a day, and no stage or result.
 fn introduces_day(before: &str) -> bool {
+    // These have a day, unlike "increased to 20" and "an EF of 25".
+    static PHRASE: LazyLock<Regex> = LazyLock::new(|| {
+        crate::compile(
+            r"(?i-u)(?:^ ?(?:and|to)|\b(?:[0-9]{4}|moved|postponed|(?:re)?scheduled|prior) (?:and|to)|\b(?:as|afternoon|date|day|evening|letter|morning|night|visit|week) of) +$",
+        )
+    });
+    // In "7,9" and "C5,6", the comma joins two numbers.
+    if before
+        .strip_suffix(',')
+        .is_some_and(|number| number.ends_with(char::is_numeric))
+    {
+        return false;
+    }
+    if PHRASE.is_match(before) {
+        return true;
+    }
     let before = before.trim_end_matches([' ', ':']);
     let word = before
         .rsplit(|sign: char| !sign.is_alphabetic())

@@ -98,6 +98,8 @@ pub(crate) fn is_null_marker(text: &str, rule: &Rule, knows_all_markers: bool) -
         Kind::Link if knows_all_markers => ["\\N", "NULL", "null", "NA", "N/A", "None", "nan", "-"].contains(&text),
         Kind::OtherPerson if knows_all_markers && text == "\\N" => true,
         Kind::Date(_) if has_only('0') => true,
+        // `###-##-6789` identifies no one person, but has a part of an id.
+        Kind::Person(_) | Kind::OtherPerson if text.starts_with("###") && text.contains(char::is_alphanumeric) => false,
         Kind::Person(_) | Kind::OtherPerson => knows_all_markers && is_placeholder_id(text),
         Kind::Id | Kind::IntegerId | Kind::Number | Kind::Date(_)
             if knows_all_markers

@@ -64,7 +64,7 @@ impl<'a> StandInWriter<'a> {
         }
     }
 
-    /// Renders an item of a list that loses a record. If it describes somebody, its lists pair only with each other.
+    /// Renders an item of a list while some list loses a record. If it describes somebody, its lists pair only with each other.
     pub(crate) fn render_with_own_lists(&mut self, item: &Part) -> Result<Option<Value>, MissingKey> {
         if self.is_plain_item(item) {
             return self.render_item(item);
@@ -132,14 +132,25 @@ impl<'a> StandInWriter<'a> {
         Some(Value::Array(values))
     }
 
-    /// Returns whether `item` is a list such as `[visit, patient]` that loses a record. The others may be about that person.
+    /// Returns whether `item` is a list such as `[visit, patient]` that loses a record, or an object that loses its only
+    /// person. The rest may be about that person.
     pub(crate) fn is_incomplete_row(&self, item: &Part) -> bool {
-        let Part::Array { items, .. } = item else { return false };
-        self.lacks_key && items.iter().any(|item| item.is_withheld(self.people)) && self.is_mixed(items.iter())
+        match item {
+            _ if !self.lacks_key => false,
+            Part::Array { items, .. } => {
+                items.iter().any(|item| item.is_withheld(self.people)) && self.is_mixed(items.iter())
+            }
+            Part::Object(members) => self.have_lost_owner(members),
+            _ => false,
+        }
     }
 
-    /// Returns whether `item` is an object with values that are nobody's. Beside a withheld record, they may be that person's.
+    /// Returns whether `item` is an object with values that are nobody's, or a list of those. Beside a withheld record,
+    /// they may be that person's.
     pub(crate) fn is_unowned_object(&self, item: &Part) -> bool {
+        if let Part::Array { items, .. } = item {
+            return self.is_plain_item(item) && items.iter().any(|item| self.is_unowned_object(item));
+        }
         matches!(item, Part::Object(_))
             && self.is_plain_item(item)
             && self.has_field(item, &|field| {

@@ -352,7 +352,7 @@ impl Revealer<'_> {
                     let escape = |markup: Markup| {
                         let value = match part.clone() {
                             Some(part) => markup.escape_in(text, part, value),
-                            None => markup.escape(value),
+                            None => markup.escape_after(&text[..range.start], value),
                         };
                         if self.needs_ascii {
                             markup.in_ascii(&value, part.is_some())
@@ -360,7 +360,8 @@ impl Revealer<'_> {
                             value
                         }
                     };
-                    replacements.push((range, self.markup.map_or_else(|| value.clone(), escape)));
+                    let value = self.markup.map_or_else(|| value.clone(), escape);
+                    replacements.push((range, value));
                 }
                 None => self.remaining_count += 1,
             }

@@ -102,15 +102,17 @@ impl<'a> StandInWriter<'a> {
                 let (mut has_value, mut has_lost_record) = (false, false);
                 let is_missing = |item: &Part| matches!(item, Part::Record(..)) && item.is_withheld(self.people);
                 let lacks_person = self.lacks_key && items.iter().any(is_missing);
-                let is_shortened =
-                    !self.shortened_lists.is_empty() && items.iter().any(|item| item.is_withheld(self.people));
+                let loses_records = !self.shortened_lists.is_empty();
+                let is_shortened = loses_records && items.iter().any(|item| item.is_withheld(self.people));
+                let has_own_lists =
+                    |item: &Part| loses_records && matches!(item, Part::Object(_)) && item.has_records();
                 for item in items {
                     let value = match self.is_unpaired_list(item) {
                         true => Ok(self.render_unpaired_list(item, None)),
                         false if self.is_incomplete_row(item) || lacks_person && self.is_unowned_object(item) => {
                             Err(MissingKey)
                         }
-                        false if is_shortened => self.render_with_own_lists(item),
+                        false if is_shortened || has_own_lists(item) => self.render_with_own_lists(item),
                         false => self.render_item(item),
                     };
                     match value {
@@ -139,6 +141,9 @@ impl<'a> StandInWriter<'a> {
     }
 
     fn render_object(&mut self, members: &[(MemberName, Part)]) -> Result<Option<Value>, MissingKey> {
+        if self.have_lost_owner(members) {
+            return Err(MissingKey);
+        }
         let (mut rendered, mut personal_keys) = (Vec::with_capacity(members.len()), HashSet::new());
         let is_record = |part: &Part| matches!(part, Part::Record(..) | Part::LeftOut);
         let is_map_of_records = members.len() > 1

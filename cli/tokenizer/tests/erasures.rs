@@ -597,3 +597,26 @@ fn a_column_that_names_its_table_needs_the_key_of_its_patient() {
         assert!(shown.contains("I10") && !shown.contains("B20"), "{heading}: {shown}");
     }
 }
+
+#[test]
+fn a_record_whose_person_is_in_a_list_goes_with_them_and_takes_nobody_elses_values() {
+    for record in [
+        r#"{"identifiers":[{"mrn":"ID"},{"mrn":"8"}],"code":"CODE"}"#,
+        r#"{"code":"CODE","patientInfo":[{"mrn":ID,"name":"Ann Jones"}]}"#,
+        r#"{"code":"CODE","patient_docs":[{"mrn":ID}]}"#,
+        r#"{"code":"CODE","patientConnection":{"edges":[{"node":{"mrn":ID}}]}}"#,
+        r#"{"Patient":{"Identifiers":[{"mrn":"ID"}]},"Orders":[{"Results":[{"code":"CODE"}]}]}"#,
+        r#"{"demographics":[{"mrn":["ID"],"name":["Ann Jones"]}],"code":["CODE"]}"#,
+        r#"[{"mrn":ID,"name":"Ann Jones"},[{"code":"CODE"}]]"#,
+    ] {
+        let [erased, other] =
+            [("7", "B20"), ("8", "E11")].map(|(id, code)| record.replace("ID", id).replace("CODE", code));
+        for input in [format!("[{erased},{other}]"), format!("{erased}\n{other}\n")] {
+            let shown = run_with("mrn=person; name=name; code=keep", &["8"]).hide(&input);
+            assert!(!shown.contains("B20") && shown.contains("E11"), "{input}: {shown}");
+        }
+    }
+    let page = json!({"code": "OK", "results": [{"mrn": 7}]});
+    let shown = run_with("mrn=person; code=keep", &[]).json(&page);
+    assert_eq!(shown, json!({"code": "OK", "results": []}));
+}

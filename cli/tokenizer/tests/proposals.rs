@@ -278,6 +278,10 @@ fn doses_and_durations_are_no_dates_and_an_id_with_two_birthdays_is_questioned()
         "patient_id=person; insulin=?; session_time=?"
     );
     assert_eq!(
+        propose("patient_id,units\n1,8/6/10\n2,10/14/12\n"),
+        "patient_id=person; units=?"
+    );
+    assert_eq!(
         propose("id,name,dob\n1,Ann Ash,1980-01-05\n1,Cy Cedar,1982-01-05\n"),
         "id?"
     );

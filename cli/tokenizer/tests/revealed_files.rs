@@ -18,6 +18,7 @@ fn a_revealed_value_is_escaped_for_the_place_where_it_stands() {
             "Call # today.\nWe need these.\nid,name,ward\n",
             "Call O'Neil, A_B today.\nWe need these.\nid,name,ward\n",
         ),
+        (Some(Html), "<p title=#>", "<p title=O&#39;Neil,&#32;A_B>"),
         (Some(Markdown), "`#` #", r"`O'Neil, A_B` O'Neil, A_B"),
         (
             Some(Html),

@@ -147,3 +147,55 @@ fn a_masked_element_is_not_written_back() {
         assert!(run.tokenizer.loss_of_member(name) == Some(symbolon_tokenizer::Loss::Values));
     }
 }
+
+#[test]
+fn a_marker_in_place_of_the_surname_lets_no_note_pass() {
+    let fields = "id=person; first_name=name; last_name=name; note=text";
+    for (surname, is_name) in [
+        ("#N/A", false),
+        ("NaN", false),
+        ("12345", false),
+        ("a@example.com", false),
+        ("Null", true),
+    ] {
+        let record = json!({"id": 1, "first_name": "Ann", "last_name": surname, "note": "Ann Jones is ill"});
+        let shown = Run::with_keys(rules(fields), false, KeyVersion::Two).json(&record);
+        assert_eq!(shown.get("note").is_some(), is_name, "{surname}");
+    }
+}
+
+#[test]
+fn a_partly_masked_id_is_not_shown() {
+    let mut run = Run::with_keys(rules("id=person; code=keep"), false, KeyVersion::Two);
+    assert_eq!(blank(&run.hide("id,code\n###-##-6789,B20\n")), "id,code\n_,B20\n");
+}
+
+#[test]
+fn a_reference_does_not_lead_to_the_patient_of_an_earlier_bundle() {
+    let bundle = |patient: serde_json::Value, note: &str| {
+        json!({"resourceType": "Bundle", "entry": [{"fullUrl": "urn:uuid:1", "resource": patient},
+            {"resource": {"resourceType": "Condition", "subject": {"reference": "urn:uuid:1"}, "note": [{"text": note}]}}]})
+    };
+    let first = bundle(json!({"resourceType": "Patient", "id": "7"}), "has a rash");
+    let second = bundle(
+        json!({"resourceType": "Patient", "name": [{"family": "Miller"}]}),
+        "Mr Miller is ill",
+    );
+    let shown = fhir_run(true).hide(&json!([first, second]).to_string());
+    assert!(shown.contains("has a rash") && !shown.contains("Miller"), "{shown}");
+}
+
+#[test]
+fn a_result_before_a_month_does_not_become_a_day() {
+    for (start, is_day) in [
+        ("HbA1c 7,9", false),
+        ("EF of 25", false),
+        ("raised to 20", false),
+        ("as of 25", true),
+        ("seen, 9", true),
+    ] {
+        let record = json!({"id": 1, "name": "Ann Lee", "note": format!("{start} March 2019")});
+        let shown = Run::with_keys(rules("id=person; name=name; note=text"), false, KeyVersion::Two).json(&record);
+        assert_eq!(shown["note"] != format!("{start} [removed]"), is_day, "{shown}");
+    }
+}

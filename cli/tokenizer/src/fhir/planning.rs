@@ -74,6 +74,11 @@ impl<'a> Planner<'a> {
             self.contained_patients.clear();
             self.contained_things.clear();
         }
+        // A `fullUrl` holds only inside its own bundle, and the bundles in that.
+        if place.name != "resource" && text_of(&resource, "resourceType") == Some("Bundle") {
+            self.bundled_patients.clear();
+            self.bundled_things.clear();
+        }
         self.remember_patients(&resource);
         let subject_id = match self.find_patient(&resource, definition) {
             Some((id, is_inferred)) if !is_inferred || place.person.is_none() => {
@@ -308,6 +313,9 @@ impl<'a> Planner<'a> {
                 let id = patient_id(entry.member("resource")?).or(urn)?;
                 Some((text_of(entry, "fullUrl")?.to_owned(), id.to_owned()))
             };
+            for url in entries.iter().filter_map(|entry| text_of(entry, "fullUrl")) {
+                self.bundled_patients.remove(url);
+            }
             self.bundled_patients.extend(entries.iter().filter_map(url_and_id));
             let things = entries
                 .iter()

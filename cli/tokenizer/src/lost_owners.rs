@@ -1,0 +1,61 @@
+//! Finds the objects whose person is in a list, as in `{"identifiers": [{"mrn": 7}], "diagnosis": "B20"}`. If that list
+//! only lost its item, the values beside it would still describe an erased person.
+
+use crate::document::{MemberName, Part};
+use crate::envelopes::{is_field_of_outcome, is_group_of_people, is_wrapper};
+use crate::field_words::ends_with_word;
+use crate::implied_owners::Evidence;
+use crate::stand_ins::StandInWriter;
+
+impl StandInWriter<'_> {
+    /// Returns whether some of an object's `members` have values that are nobody's, and the others lose their people.
+    pub(crate) fn have_lost_owner(&self, members: &[(MemberName, Part)]) -> bool {
+        let is_unowned = |position: usize, _| {
+            self.fields.get(position).is_some_and(|field| {
+                let describes_response = field.describes_page() || is_field_of_outcome(&field.rule.field);
+                field.person.is_none() && !field.is_fhir && !field.is_guarded && !describes_response
+            })
+        };
+        let has_unowned_value =
+            |part: &Part| !part.has_records() && part.has_field_outside(&|_| true, false, &is_unowned);
+        let may_have_owner = |(name, part): &(MemberName, Part)| {
+            !part.has_records() || name.printable().is_some_and(|name| !has_page(name))
+        };
+        self.lacks_key
+            && members.iter().all(may_have_owner)
+            && self.lose_their_people(members)
+            && members.iter().any(|(_, part)| has_unowned_value(part))
+    }
+
+    /// Returns whether `members` have records, all of which are in lists that lose them.
+    fn lose_their_people(&self, members: &[(MemberName, Part)]) -> bool {
+        let mut holders = members.iter().filter(|(_, part)| part.has_records()).peekable();
+        holders.peek().is_some()
+            && holders.all(|(name, part)| self.loses_its_people(name.printable().unwrap_or_default(), part))
+    }
+
+    fn loses_its_people(&self, name: &str, part: &Part) -> bool {
+        match part {
+            Part::Array {
+                items,
+                has_answers: false,
+                ..
+            } => {
+                let is_lost = |item: &Part| item.is_withheld(self.people) || self.loses_its_people("", item);
+                let mut records = items.iter().filter(|item| item.has_records());
+                // One person can have several identifiers.
+                match ends_with_word(name.trim_end_matches('s'), "identifier") {
+                    true => records.any(is_lost),
+                    false => records.all(is_lost),
+                }
+            }
+            Part::Object(members) => self.lose_their_people(members),
+            _ => false,
+        }
+    }
+}
+
+/// Returns whether a member of this `name` has the records of a page or a ward, which has only one person by chance.
+fn has_page(name: &str) -> bool {
+    is_wrapper(name) || is_group_of_people(name) || name == "hits" || Evidence::of_name(name) == Evidence::Things
+}
