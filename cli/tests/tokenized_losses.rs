@@ -64,14 +64,17 @@ async fn a_hidden_column_is_not_copied_into_a_kept_one() {
         json!({"sql": "UPDATE patients p SET ward = upper(p.name)"}),
         json!({"sql": "INSERT INTO visits (id, ward) SELECT id, 'Recall ' || name FROM patients"}),
         json!({"update": {"$rename": {"name": "ward"}}}),
-        json!({"update": [{"$set": {"ward": "$name"}}]}),
+        json!({"sql": "INSERT INTO visits (ward) (SELECT ward FROM stays UNION SELECT name FROM patients)"}),
+        json!({"update": [{"$addFields": {"ward": {"$toUpper": "$name"}}}]}),
     ] {
         agent.expect(&post(body), ["403", "copies 'name'"]);
     }
     for sql in [
         "UPDATE patients SET ward = CASE WHEN name IS NULL THEN 'A' ELSE ward END",
         "UPDATE patients SET ward = (SELECT ward FROM stays WHERE name = 'x' ORDER BY seen LIMIT 1)",
-        "UPDATE patients SET visits = (SELECT count(seen) FROM stays)",
+        "UPDATE patients SET visits = (SELECT count(seen) FROM stays GROUP BY name)",
+        "UPDATE patients SET ward = CASE seen WHEN NULL THEN 'A' END",
+        "UPDATE patients SET visits = (SELECT row_number() OVER (PARTITION BY name) FROM stays)",
     ] {
         agent.expect(&post(json!({"sql": sql})), ["200", "OK"]);
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::document::{MemberName, Part};
 use crate::envelopes::{is_wrapped_value, is_wrapper};
 use crate::fhir::is_mask;
-use crate::field_names::has_conditions;
+use crate::field_names::{has_conditions, is_foreign_key, precedes_person};
 use crate::json::{Value, is_identifier};
 use crate::person_fields::{is_general_key, is_named_id};
 use crate::place::Place;
@@ -74,9 +74,9 @@ impl IncompleteMembers {
 
     /// Notes the `loss` of the member `name`. Outside a record, `items` has those of a page, and `filters` repeats its request.
     pub(crate) fn remember_loss(&mut self, name: &str, loss: Loss, is_in_record: bool) {
-        // These wrap the fields of a record even beside its id.
-        let has_all_fields = loss <= Loss::Members && ["data", "node", "value"].contains(&name);
-        let is_field = is_in_record && !has_all_fields || !is_wrapper(name) && !has_conditions(name);
+        // These have the whole content of a record or a message, even beside its id.
+        let has_content = ["data", "node", "value"].contains(&name);
+        let is_field = is_in_record && !has_content || !is_wrapper(name) && !has_conditions(name);
         if is_field && self.loss_of(name) < Some(loss) {
             self.0.insert(normalize(name), loss, 1);
         }
@@ -131,8 +131,8 @@ fn is_whole(part: &Part, shown: &Value) -> bool {
     }
 }
 
-/// Returns whether `members` are those of a record with an id, and not those of a page or a message.
+/// Returns whether `members` are those of a record with its own id or its person's, and not those of a page or a message.
 pub(crate) fn have_id(members: &[(MemberName, Part)]) -> bool {
     let mut names = members.iter().filter_map(|(name, _)| name.printable());
-    names.any(|name| is_named_id(name) || is_general_key(name))
+    names.any(|name| is_named_id(name) || is_general_key(name) || is_foreign_key(name) && precedes_person(name))
 }

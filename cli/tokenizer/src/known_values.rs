@@ -40,6 +40,8 @@ const ENTRY_OVERHEAD_BYTES: usize = 64;
 
 /// The number of a person's first values that are also found with other punctuation. They are from their own record.
 pub(crate) const REGROUPED_VALUES_MAX: usize = 32;
+/// The length from which two words of a name without a space count as two in the text of a code.
+const JOINED_BYTES_MIN: usize = 7;
 /// The number of changed people from which it is cheaper to start the search for everyone's values again.
 const CHANGED_PEOPLE_MAX: usize = 20_000;
 /// Stands for the kind of a value that is both a person's id and that of something else.
@@ -367,8 +369,9 @@ impl KnownValues {
             for second in own_words() {
                 let (name, count) = ([first, second].concat(), names.len());
                 find(&name, ValueClass::Name, &mut names);
-                // S. Tone is not in "kidney stone".
-                has_joined_name |= names.len() > count && !is_initial(first) && !is_initial(second);
+                // Li Ma is not in "LIMA graft", nor S. Kinfold in "skinfold".
+                let is_distinctive = name.len() >= JOINED_BYTES_MIN && !is_initial(first) && !is_initial(second);
+                has_joined_name |= names.len() > count && is_distinctive;
             }
         }
         let cut_name = last_word_of_preview(text, &names).filter(|range| {

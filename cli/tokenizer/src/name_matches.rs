@@ -11,6 +11,7 @@ use unicode_normalization::char::is_combining_mark;
 
 use crate::REPLACEMENTS_MAX;
 use crate::csv::SEPARATORS;
+use crate::dates::is_date;
 use crate::ordinary_words::is_negation;
 use crate::text::{Finding, FoldedText, Replacement, continues_word, fold, is_unspaced, words};
 use crate::value_forms::without_umlauts;
@@ -216,10 +217,12 @@ pub(crate) fn last_word_of_preview(text: &str, names: &[Finding]) -> Option<Rang
 /// Returns the end of a folded `text`, if a preview was cut off there inside a known number, id or address, its `value`.
 pub(crate) fn find_cut_value(value: &str, text: &str) -> Option<Range<usize>> {
     const BYTES_MIN: usize = 7;
-    let text = text.trim_end_matches(['.', '…']);
-    let starts = (BYTES_MIN..value.len()).rev().filter_map(|length| value.get(..length));
-    let mut starts = starts.filter(|start| text.ends_with(start) && start.contains(char::is_numeric));
-    starts.next().map(|start| text.len() - start.len()..text.len())
+    let text = text.strip_suffix("...").or(text.strip_suffix('…')).unwrap_or(text);
+    let mut starts = (BYTES_MIN..value.len()).rev().filter_map(|length| value.get(..length));
+    let start = starts.find(|start| text.ends_with(start))?;
+    // The id of a visit can begin with its day.
+    let is_identifying = start.contains(char::is_numeric) && !is_date(start, None);
+    is_identifying.then(|| text.len() - start.len()..text.len())
 }
 
 /// Returns findings that cover all `matches`, and do not overlap. A name whose words are closer together wins, and another

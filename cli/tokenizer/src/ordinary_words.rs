@@ -159,15 +159,19 @@ pub(crate) fn name_of_relative(value: &str) -> Option<&str> {
         let mut relationships = OTHER_RELATIONSHIPS.split(' ').chain(RELATIONSHIPS);
         word.is_empty() || relationships.any(|other| other.eq_ignore_ascii_case(word))
     };
-    let parts = || value.split_inclusive([' ', '-']);
-    let start: usize = parts().take_while(|word| is_relationship(word)).map(str::len).sum();
-    let end = parts().rev().take_while(|word| is_relationship(word)).map(str::len);
-    let name = value.get(start..value.len() - end.sum::<usize>()).unwrap_or_default();
-    let name = name.trim_end_matches([' ', ',', '-']);
+    let start = value
+        .split_inclusive([' ', '-'])
+        .take_while(|word| is_relationship(word));
+    let name = &value[start.map(str::len).sum::<usize>()..];
+    // Unless punctuation sets it off, a word such as Parent or Son at the end is the surname.
+    let parts = [" (", ", ", " - "].iter().find_map(|signs| name.split_once(signs));
+    let parts = parts.filter(|(_, end)| end.split([' ', '-']).all(is_relationship));
+    let name = parts.map_or(name, |(name, _)| name);
     // Somebody has typed the whole name in lower case.
     let is_plain = name == value && name.split(' ').count() == 2;
     let is_part_of_name = |word: &str| {
         PARTICLES.contains(&word)
+            || ["Child", "Cousin", "Parent", "Self", "Son", "Younger"].contains(&word)
             || word.starts_with(|sign: char| sign.is_alphabetic() && (is_plain || !sign.is_lowercase()))
                 && !is_relationship(word)
                 && !DESCRIBING_WORDS

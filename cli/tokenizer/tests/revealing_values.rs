@@ -38,6 +38,8 @@ fn a_relative_in_a_family_history_loses_their_name_but_not_their_description() {
         ("Aunt Dora Dune", "Aunt Dora, or Mrs Dune", "Aunt _, or Mrs _"),
         ("Dora Dune (aunt)", "Aunt Dora, or Mrs Dune", "Aunt _, or Mrs _"),
         ("Dora Dune, maternal aunt", "Aunt Dora", "Aunt _"),
+        ("Mary Parent", "Mary Parent came", "\"_ came"),
+        ("Diabetic Mother", "diabetic foot", "diabetic foot"),
         ("ed fox", "Mr Fox came", "Mr _ came"),
         ("family member", "family history", "family history"),
         ("sister with asthma", "child with asthma", "child with asthma"),
@@ -132,6 +134,7 @@ fn an_integer_turns_back_with_an_exponent_unless_it_stands_for_two_ids() {
     assert_eq!(run.issued.restore(&with_exponent).unwrap(), "1");
     run.json(&json!({"patient_id": 2, "ticket": "1.0"}));
     assert!(run.issued.restore(ticket).is_err());
+    assert_eq!(run.issued.find_number_in(ticket).as_deref(), Some(ticket));
 }
 
 #[test]
@@ -198,4 +201,17 @@ fn a_result_before_a_month_does_not_become_a_day() {
         let shown = Run::with_keys(rules("id=person; name=name; note=text"), false, KeyVersion::Two).json(&record);
         assert_eq!(shown["note"] != format!("{start} [removed]"), is_day, "{shown}");
     }
+}
+
+#[test]
+fn neither_a_day_nor_a_short_word_passes_for_a_known_value() {
+    let record = json!({"id": 1, "name": "Bob Ray", "visit_id": "2026-03-01-0007", "note": "Seen on 2026-03-01"});
+    let shown = Run::new("id=person; name=name; visit_id=id; note=text").json(&record);
+    assert!(shown["note"].as_str().unwrap().starts_with("Seen on 202"), "{shown}");
+
+    let mut run = fhir_run(false);
+    run.json(&json!({"resourceType": "Patient", "id": "8", "name": [{"family": "Ma", "given": ["Li"]}]}));
+    let code = json!({"coding": [{"system": "urn:local", "code": "CABG-LIMA"}]});
+    let shown = run.json(&json!({"resourceType": "Procedure", "subject": {"reference": "Patient/8"}, "code": code}));
+    assert_eq!(shown["code"], code);
 }

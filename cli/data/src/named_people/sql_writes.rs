@@ -167,7 +167,23 @@ impl Writes<'_> {
                 self.add(None, &select.from);
                 self.add(None, &source.with);
             }
-            _ => self.add(None, source),
+            body => {
+                self.add(None, source);
+                self.add_copies(&insert.columns, body);
+            }
+        }
+    }
+
+    /// Adds the sources of `columns` in each part of a union, or in a query in brackets.
+    fn add_copies(&mut self, columns: &[ObjectName], body: &SetExpr) {
+        match body {
+            SetExpr::Query(query) => self.add_copies(columns, &query.body),
+            SetExpr::SetOperation { left, right, .. } => {
+                self.add_copies(columns, left);
+                self.add_copies(columns, right);
+            }
+            SetExpr::Select(select) => self.add_row(columns, &select.projection),
+            _ => {}
         }
     }
 

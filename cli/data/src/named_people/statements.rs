@@ -84,12 +84,15 @@ pub(crate) fn without_comments(statement: &str) -> Cow<'_, str> {
     }
 }
 
-/// Returns the tables that an SQL statement reads, under their aliases and their own names in lower case.
+/// Returns the tables that an SQL statement reads or updates, under their aliases and their own names in lower case.
 fn tables_by_alias(statement: &str) -> HashMap<String, &str> {
-    static KEYWORD: LazyLock<Regex> = LazyLock::new(|| compile(r"(?i-u)\b(?:from|join)\s|,"));
+    static KEYWORD: LazyLock<Regex> = LazyLock::new(|| compile(r"'[^']*'|(?i-u:\b(?:from|join|update)\s)|,"));
     static TABLE: LazyLock<Regex> =
         LazyLock::new(|| compile(r#"(?i-u)^\s{0,64}(?:[\w"`]{1,64}\.)?["`\[]?(\w+)["`\]]?\s+(?:as\s+)?["`\[]?(\w+)"#));
-    let rests = KEYWORD.find_iter(statement).map(|keyword| &statement[keyword.end()..]);
+    let keywords = KEYWORD
+        .find_iter(statement)
+        .filter(|part| !part.as_str().starts_with('\''));
+    let rests = keywords.map(|keyword| &statement[keyword.end()..]);
     let pairs = rests.filter_map(|rest| Some(TABLE.captures(rest)?.extract().1));
     let names = pairs.flat_map(|[table, alias]| [table, alias].map(|name| (name.to_lowercase(), table)));
     names.collect()
@@ -560,6 +563,7 @@ mod tests {
                 r#"SELECT code FROM visits v, patients WHERE v.id = 3 AND "patients"."id" = 7"#,
                 "7 ",
             ),
+            ("UPDATE patients a SET note = 'fell, had a stroke' WHERE a.id = 7", "7 "),
             ("{ Patient(id: 7) { code } }", "7 "),
             ("{ patients_by_pk(id: 7) { code } }", "7 "),
             ("SELECT 1 FROM patients WHERE id IN (SELECT patient_id FROM visits)", ""),

@@ -2,7 +2,7 @@
 
 use symbolon_tokenizer::json::Value;
 
-use super::FieldChecker;
+use super::{COMPARISONS, FieldChecker};
 use crate::named_people::StoredValue;
 use crate::written_paths::names_in_path;
 
@@ -15,10 +15,25 @@ impl FieldChecker<'_> {
             for (name, value) in fields {
                 match (operator.as_str(), value.as_text()) {
                     ("$rename", Some(target)) => self.check_copy(name, target),
-                    ("$set", Some(text)) if let Some(source) = text.strip_prefix('$') => self.check_copy(source, name),
+                    ("$set" | "$addFields", _) => self.check_expression(name, value),
                     _ => {}
                 }
             }
+        }
+    }
+
+    /// Checks an `expression` such as `{"$toUpper": "$name"}`, from which MongoDB computes `target`.
+    fn check_expression(&mut self, target: &str, expression: &Value) {
+        match expression {
+            Value::Array(items) => items.iter().for_each(|item| self.check_expression(target, item)),
+            Value::Object(members) => {
+                let operations = members.iter().filter(|(name, _)| !COMPARISONS.contains(&name.as_str()));
+                operations.for_each(|(_, operands)| self.check_expression(target, operands));
+            }
+            value if let Some(source) = value.as_text().and_then(|text| text.strip_prefix('$')) => {
+                self.check_copy(source, target);
+            }
+            _ => {}
         }
     }
 

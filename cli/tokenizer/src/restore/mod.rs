@@ -327,6 +327,7 @@ impl IssuedStandIns {
             Err(
                 Error::ShortNumber(number)
                 | Error::UnknownToken(number)
+                | Error::AmbiguousToken(number)
                 | Error::TokenInWord(number)
                 | Error::EncodedNumber(number),
             ) => Some(number),
