@@ -56,13 +56,16 @@ async fn a_name_is_not_stored_without_its_escapes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_hidden_column_is_not_copied_into_a_kept_one() {
-    let world = World::with_rule_set("--key prod/clinic --rule ward=keep --rule visits=keep --rule seen=date").await;
+    let world =
+        World::with_rule_set("--key prod/clinic --rule ward=keep --rule visits=keep --rule seen=date --rule note=text")
+            .await;
     let (api, agent) = start_writer(&world);
     api.respond(JSON_HEAD, b"{}");
     let post = |body: Value| with_body(&world, &body, "$clinic/execute");
     for body in [
         json!({"sql": "UPDATE patients p SET ward = upper(p.name)"}),
         json!({"sql": "INSERT INTO visits (id, ward) SELECT id, 'Recall ' || name FROM patients"}),
+        json!({"sql": "UPDATE visits SET note = 'contact of ' || (SELECT name FROM patients WHERE id = 7)"}),
         json!({"update": {"$rename": {"name": "ward"}}}),
         json!({"sql": "INSERT INTO visits (ward) (SELECT ward FROM stays UNION SELECT name FROM patients)"}),
         json!({"update": [{"$addFields": {"ward": {"$toUpper": "$name"}}}]}),
@@ -73,6 +76,7 @@ async fn a_hidden_column_is_not_copied_into_a_kept_one() {
         "UPDATE patients SET ward = CASE WHEN name IS NULL THEN 'A' ELSE ward END",
         "UPDATE patients SET ward = (SELECT ward FROM stays WHERE name = 'x' ORDER BY seen LIMIT 1)",
         "UPDATE patients SET visits = (SELECT count(seen) FROM stays GROUP BY name)",
+        "UPDATE patients SET note = 'Called ' || name",
         "UPDATE patients SET ward = CASE seen WHEN NULL THEN 'A' END",
         "UPDATE patients SET visits = (SELECT row_number() OVER (PARTITION BY name) FROM stays)",
     ] {

@@ -42,7 +42,8 @@ const ATTENDEES_MAX: usize = 16;
 /// `ward.parent`. `is_record` says whether that parent is certainly somebody's record.
 pub(crate) fn may_be_no_person(name: &str, parent: &str, is_record: bool) -> bool {
     match is_record {
-        true => has_own_ids(name),
+        // Some schemas give patients and all other people a table of persons.
+        true => has_own_ids(name) || name == "person",
         false => {
             (has_own_ids(name) || PARTS_OF_THINGS.contains(&normalize(name).trim_end_matches('s')))
                 && is_organization(parent)

@@ -9,7 +9,7 @@ use crate::field_names::{
     is_foreign_key, is_full_name, is_plain_name, is_subject_of_record, is_word_for_relative, is_word_for_staff,
     personal_kind, precedes_person,
 };
-use crate::field_words::has_id_abbreviation;
+use crate::field_words::{ends_with_word, has_id_abbreviation};
 use crate::flattened_columns::{
     is_id_of_listed_person, is_id_of_other_range, is_id_of_relative, is_id_of_role, is_id_of_subject, is_id_of_user,
     without_wrapper,
@@ -19,8 +19,8 @@ use crate::json::{Scalar, Value, is_number};
 use crate::keys::{KeyVersion, PersonToken, is_integer_stand_in, is_name_token};
 use crate::name_owners::has_other_owner;
 use crate::person_ids::{
-    has_name_and_id, ids_in_cell, is_indirect_link, is_link_within_other_person, is_person_id, is_placeholder_id,
-    is_rounded,
+    has_name_and_id, ids_in_cell, is_displayed_name, is_indirect_link, is_link_within_other_person, is_person_id,
+    is_placeholder_id, is_rounded,
 };
 use crate::rules::{Kind, Rule, Rules, normalize};
 
@@ -267,7 +267,10 @@ impl<'v, 'r> PersonFields<'v, 'r> {
             if is_token
                 || is_object_as_text(id)
                 || is_indirect_link(id)
-                || version == KeyVersion::Two && (is_link_within_other_person(id) || has_name_and_id(id))
+                || version == KeyVersion::Two
+                    && (is_link_within_other_person(id)
+                        || has_name_and_id(id)
+                        || is_displayed_name(id) && ends_with_word(name, "id"))
             {
                 fields.unreadable = Some(rule);
             }

@@ -238,7 +238,7 @@ pub(crate) fn has_name_and_id(text: &str) -> bool {
         let forms = [
             format!(r"{name} ?[(\[](?:\p{{L}}+:? )?{id}[)\]]"),
             format!("{full_name}(?:(?: [-|/]|:) | #){id}"),
-            format!("{id}(?: [-|/]|:) {full_name}"),
+            format!("{id}(?:(?: [-|/]|:) |;#){full_name}"),
             format!(r"\[{id}\] {name}|{id} \({name}\)"),
         ];
         crate::compile(&format!("^(?:{})$", forms.join("|")))
@@ -257,6 +257,12 @@ pub(crate) fn has_name_and_id(text: &str) -> bool {
         has_label && words.count() <= 1 && !text.contains(['(', '['])
     };
     text.contains(' ') && !is_one_id() && LABEL.is_match(text)
+}
+
+/// Returns whether `text` is like `Ann Lee`, which some APIs show in place of an id.
+pub(crate) fn is_displayed_name(text: &str) -> bool {
+    let is_name = |word: &str| word.starts_with(char::is_uppercase) && word.contains(char::is_lowercase);
+    text.contains(' ') && !text.contains(char::is_numeric) && text.split(' ').filter(|word| is_name(word)).count() > 1
 }
 
 fn is_single_link(text: &str) -> bool {

@@ -620,3 +620,18 @@ fn a_record_whose_person_is_in_a_list_goes_with_them_and_takes_nobody_elses_valu
     let shown = run_with("mrn=person; code=keep", &[]).json(&page);
     assert_eq!(shown, json!({"code": "OK", "results": []}));
 }
+
+#[test]
+fn a_name_in_place_of_an_id_does_not_pass_for_another_person() {
+    for id in ["Boris Erasmus", "8;#Boris Erasmus"] {
+        let mut run = run_with("patient_id=person keep; code=keep", &[id]);
+        assert_eq!(run.hide(&json!({"patient_id": id, "code": "B20"}).to_string()), "");
+    }
+}
+
+#[test]
+fn the_id_of_a_patients_inner_person_is_not_another_patients() {
+    let record = json!({"id": 7, "dob": "1980-05-15", "code": "E11", "person": {"id": 8, "last_name": "Lindqvist"}});
+    let shown = run_with("id=person; dob=birthday; last_name=name; code=keep", &["7"]).json(&record);
+    assert!(shown["code"] == "E11" && shown.get("person").is_none(), "{shown}");
+}

@@ -1,8 +1,11 @@
 //! Reads the conditions with which query languages select people.
 
+use std::sync::LazyLock;
+
+use regex::Regex;
 use symbolon_tokenizer::Rules;
 
-use super::{add, add_all, names_people};
+use super::{add, add_all, compile, names_people};
 
 /// The characters that separate the words of a filter.
 const FILTER_SIGNS: &str = " ()[]{}=:,|^'\"";
@@ -14,12 +17,13 @@ const WIDENING_WORDS: [&str; 24] = [
 ];
 
 /// The words that frameworks put around the name of a field by which they filter.
-const SYNTAX_WORDS: [&str; 21] = [
+const SYNTAX_WORDS: [&str; 22] = [
     "",
     "selector",
     "filter",
     "filters",
     "_filter",
+    "_filters",
     "where",
     "q",
     "or",
@@ -38,7 +42,7 @@ const SYNTAX_WORDS: [&str; 21] = [
     "value",
 ];
 /// The signs with which other syntaxes widen a filter, and the words for them.
-const OPERATOR_SIGNS: [(&str, &str); 14] = [
+const OPERATOR_SIGNS: [(&str, &str); 16] = [
     ("^ORDERBY", " "),
     ("||$", " $"),
     ("$eq||", "$eq "),
@@ -49,6 +53,8 @@ const OPERATOR_SIGNS: [(&str, &str); 14] = [
     ("^NQ", " or "),
     ("~or", " or "),
     ("~not", " not "),
+    ("@=", " like "),
+    ("_=", " like "),
     ("!=", " ne "),
     ("!", " not "),
     ("<", " lt "),
@@ -86,6 +92,9 @@ pub(super) fn id_in_unknown_syntax(condition: &str, subject: &str, rules: &Rules
 
 /// Returns `filter` with words in place of the signs that can widen it.
 fn with_operator_words(filter: &str) -> String {
+    // A bar before another condition means "or".
+    static BAR: LazyLock<Regex> = LazyLock::new(|| compile(r"(?-u)\|(\(?[\w.]{1,64}[=<>!^@])"));
+    let filter = BAR.replace_all(filter, " or $1");
     let mut filter = format!(" {filter}").replace(".eq.", " eq ").replace(".in.", " in ");
     // RSQL's comma means "or", and Lucene's minus means "not".
     if filter.contains("==") && !filter.contains("=in=") {

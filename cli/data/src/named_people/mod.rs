@@ -84,7 +84,7 @@ fn names_people(name: &str, subject: &str, rules: &Rules) -> bool {
             .take_while(|segment| !segment.starts_with(char::is_numeric));
         let mut words = segments.flat_map(|segment| field_words(&segment.replace("get", "_")).into_iter().rev());
         return words
-            .find(|word| !FILLER_WORDS.contains(&&**word) && !VERBS.contains(&&**word))
+            .find(|word| !FILLER_WORDS.contains(&&**word) && !VERBS.contains(&&**word) && word != "rows")
             .is_some_and(|word| rules.cover_people(&word));
     }
     [name, singular]
@@ -444,6 +444,12 @@ pub(crate) fn in_json(json: &Value, subject: &str, rules: &Rules, ids: &mut Vec<
                         }
                         ("reference", Value::Scalar(Scalar::Text(reference))) if reference.contains("Patient/") => {
                             add(id_in_link(reference).unwrap_or(reference), &mut named);
+                        }
+                        // The operations of FHIR take their subject in these forms too.
+                        ("valueString" | "valueUri", Value::Scalar(Scalar::Text(reference)))
+                            if reference.starts_with("Patient/") =>
+                        {
+                            add(reference, &mut named);
                         }
                         // A page can begin after a person.
                         ("after" | "before" | "cursor" | "search_after" | "sort" | "orderBy" | "order_by", _) => {}

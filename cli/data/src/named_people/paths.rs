@@ -244,7 +244,7 @@ pub(crate) fn add_segment(segment: &str, ids: &mut Vec<String>) {
     // Rails appends a name to the id, as in `/patients/7-ann-lee`.
     if let Some((number, slug)) = segment.split_once('-')
         && number.parse::<u32>().is_ok()
-        && slug.contains('-')
+        && (slug.contains('-') || slug.len() > 3 && !slug.bytes().all(|byte| byte.is_ascii_hexdigit()))
         && slug.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-')
     {
         add(number, ids);

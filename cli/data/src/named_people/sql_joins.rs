@@ -291,6 +291,10 @@ fn is_link(from: &Source, to: &Source, rules: &Rules) -> bool {
         // A natural join does not say which columns it compares.
         _ if from_column == ALL_COLUMNS && to_column == ALL_COLUMNS => true,
         _ if from.table.is_empty() => to_key,
+        // Visit 7 has nothing to do with patient 7.
+        _ if [from_column, to_column] == ["id"; 2] && has_things(&to.table) => {
+            from.table.eq_ignore_ascii_case(&to.table)
+        }
         true => is_key(from_column, rules) || is_reference && has_things(&to.table),
         false if names_owner(from_column, rules) => names_owner(to_column, rules) || to_key,
         false => {
@@ -331,6 +335,13 @@ mod tests {
     fn is_crossed(sql: &str) -> bool {
         let rules = Rules::parse("[fields]\nid = 'person'\npatient_id = 'person'").unwrap();
         joins_through_other_person(sql, &rules) || joins_without_key(&trace(sql, &|_, _| false).unwrap(), &rules)
+    }
+
+    #[test]
+    fn the_own_ids_of_two_tables_do_not_join_them() {
+        let sql = "SELECT p.name, v.code FROM patients p JOIN visits v";
+        assert!(is_crossed(&format!("{sql} ON v.id = p.id")) && is_crossed(&format!("{sql} USING (id)")));
+        assert!(!is_crossed(&format!("{sql} ON v.patient_id = p.id")));
     }
 
     #[test]

@@ -10,8 +10,9 @@ use sqlparser::ast::{Expr, Query, SetExpr, Visit, Visitor, visit_expressions};
 use super::sql_columns::{call_in, column_name};
 use super::sql_writes::is_comparison;
 
-/// Returns the columns in `expression`, except those that it only compares, counts, groups or sorts by.
-pub(super) fn source_columns(expression: &impl Visit) -> BTreeSet<String> {
+/// Returns the columns in `expression`, except those that it only compares, counts, groups or sorts by. Each comes with
+/// whether it is in a subquery, and so may be from another row.
+pub(super) fn source_columns(expression: &impl Visit) -> BTreeSet<(String, bool)> {
     let mut sources = Sources::default();
     let ControlFlow::Continue(()) = expression.visit(&mut sources);
     sources.columns
@@ -19,7 +20,8 @@ pub(super) fn source_columns(expression: &impl Visit) -> BTreeSet<String> {
 
 #[derive(Default)]
 struct Sources {
-    columns: BTreeSet<String>,
+    columns: BTreeSet<(String, bool)>,
+    query_depth: usize,
     /// The addresses of the expressions that only select or arrange rows.
     keys: BTreeSet<*const Expr>,
     /// The number of enclosing expressions that return no value of their operands.
@@ -50,12 +52,18 @@ impl Visitor for Sources {
     type Break = Infallible;
 
     fn pre_visit_query(&mut self, query: &Query) -> ControlFlow<Self::Break> {
+        self.query_depth += 1;
         self.add_keys(&query.order_by);
         if let SetExpr::Select(select) = &*query.body {
             self.add_keys(&select.selection);
             self.add_keys(&select.group_by);
             self.add_keys(&select.having);
         }
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_query(&mut self, _: &Query) -> ControlFlow<Self::Break> {
+        self.query_depth -= 1;
         ControlFlow::Continue(())
     }
 
@@ -67,7 +75,7 @@ impl Visitor for Sources {
         }
         self.opaque_depth += usize::from(self.is_opaque(expr));
         if let Some([.., column]) = column_name(expr).filter(|_| self.opaque_depth == 0) {
-            self.columns.insert(column.value.clone());
+            self.columns.insert((column.value.clone(), self.query_depth > 0));
         }
         ControlFlow::Continue(())
     }

@@ -24,8 +24,8 @@ pub(crate) struct StoredValue {
     pub(crate) column: Option<String>,
     /// The strings and numbers of its expression. Those in a comparison only select rows, and are left out.
     pub(crate) literals: Vec<String>,
-    /// The columns whose values its expression can return.
-    pub(crate) sources: BTreeSet<String>,
+    /// The columns whose values its expression can return, each with whether it is in a subquery.
+    pub(crate) sources: BTreeSet<(String, bool)>,
     pub(crate) has_placeholder: bool,
     pub(crate) reach: Reach,
 }

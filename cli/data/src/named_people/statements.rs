@@ -14,7 +14,8 @@ use super::filters::is_syntax;
 use super::mutations::written_values;
 use super::sql_parser::STATEMENT_BYTES_MAX;
 use super::sql_writes::stored_values;
-use super::{PEOPLE_MAX, add, add_all, names_people};
+use super::{OTHER_PEOPLE, PEOPLE_MAX, add, add_all, names_people};
+use crate::written_statements::is_query;
 
 /// The members and parameters that have a statement.
 const STATEMENT_NAMES: [&str; 4] = ["sql", "query", "statement", "stmt"];
@@ -168,7 +169,10 @@ pub(super) fn in_statement(statement: &str, request: &Value, rules: &Rules, ids:
     );
     let mut may_select_others = table.is_none()
         || count_words(statement, &["or", "xor", "not", "when", "false"]) > 0
-        || ["--", "/*", "||"].iter().any(|signs| statement.contains(signs));
+        || ["--", "/*", "||"].iter().any(|signs| statement.contains(signs))
+        // These begin a comment in some dialects.
+        || statement.contains('#')
+        || statement.contains("//");
     let (conditions, aliases) = (CONDITION.captures_iter(statement), tables_by_alias(statement));
     let names_person = |(name, _): &(Match<'_>, Match<'_>)| {
         let subject = if is_sql {
@@ -224,12 +228,23 @@ pub(super) fn in_statement(statement: &str, request: &Value, rules: &Rules, ids:
     for (_, value) in bound_values(statement, request, has_person) {
         add_values(value, &mut named);
     }
+    // A parameter called `patient_id` restricts nothing, unless a condition that is understood has it.
+    let has_person_parameter = || {
+        named_values(request).any(|(name, value)| !matches!(value, Value::Object(_)) && names_people(name, "", rules))
+    };
+    if named.is_empty()
+        && (is_sql || statement.trim_end().ends_with('}'))
+        && is_query(statement)
+        && has_person_parameter()
+    {
+        add(OTHER_PEOPLE, ids);
+    }
     add_all(named, may_select_others, ids);
 }
 
-/// Returns whether the `condition` in `sql` is a part of a computation or of another comparison, as in `patient_id = 7 + 2`.
+/// Returns whether the `condition` in `sql` is a part of a computation, a call or another comparison, as in `patient_id = 7 + 2`.
 fn is_operand(sql: &str, condition: std::ops::Range<usize>) -> bool {
-    const OPERATORS: [char; 11] = ['+', '-', '*', '/', '%', '=', '<', '>', '!', '&', '^'];
+    const OPERATORS: [char; 12] = [',', '+', '-', '*', '/', '%', '=', '<', '>', '!', '&', '^'];
     let before = sql[..condition.start]
         .trim_end_matches(|sign: char| !sign.is_whitespace() && sign != '(' && !OPERATORS.contains(&sign));
     let before = before.trim_end_matches(|sign: char| sign.is_whitespace() || sign == '(');
@@ -564,6 +579,8 @@ mod tests {
                 "7 ",
             ),
             ("UPDATE patients a SET note = 'fell, had a stroke' WHERE a.id = 7", "7 "),
+            ("SELECT code FROM visits # WHERE patient_id = 7", "7 "),
+            ("SELECT code FROM visits WHERE coalesce(patient_id = 7, true)", "7 "),
             ("{ Patient(id: 7) { code } }", "7 "),
             ("{ patients_by_pk(id: 7) { code } }", "7 "),
             ("SELECT 1 FROM patients WHERE id IN (SELECT patient_id FROM visits)", ""),

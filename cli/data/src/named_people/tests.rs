@@ -397,3 +397,38 @@ fn a_patient_with_a_capital_letter_is_named_too() {
         assert_eq!(ids.first().unwrap(), "2", "{query}");
     }
 }
+
+#[test]
+fn a_parameter_or_a_condition_that_may_not_restrict_the_rows_makes_them_anybodys() {
+    for (body, is_restricted) in [
+        (
+            r#"{"sql":"SELECT * FROM visits WHERE patient_id = :patient_id","params":{"patient_id":7}}"#,
+            true,
+        ),
+        (
+            r#"{"sql":"SELECT * FROM visits WHERE patient_id <> :patient_id","params":{"patient_id":7}}"#,
+            false,
+        ),
+        (
+            r#"{"query":"query($patientId: ID) { visits(but: $patientId) { id } }","variables":{"patientId":7}}"#,
+            false,
+        ),
+        (r#"{"query":"fever","patient_id":7}"#, true),
+        (r#"{"filter":"patient_id=7|code=B20"}"#, false),
+    ] {
+        let mut ids = Vec::new();
+        in_json(&Value::parse(body).unwrap(), "/query", &Rules::default(), &mut ids);
+        ids.sort();
+        assert_eq!(ids.join(" "), if is_restricted { "7" } else { " 7" }, "{body}");
+    }
+}
+
+#[test]
+fn a_slug_a_table_of_rows_and_the_subject_of_an_operation_name_their_person() {
+    let (rules, mut ids) = (Rules::default(), Vec::new());
+    in_form("_filters=id:6", "/tables/patients/rows", &rules, &mut ids);
+    let body = Value::parse(r#"{"parameter":[{"name":"subject","valueString":"Patient/7"}]}"#).unwrap();
+    in_json(&body, "/$cql", &rules, &mut ids);
+    in_path("/patients/8-boris/visits", &rules, &mut ids);
+    assert_eq!(ids, ["6", "7", "8", "8-boris"]);
+}

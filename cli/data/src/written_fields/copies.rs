@@ -41,7 +41,13 @@ impl FieldChecker<'_> {
     pub(super) fn check_copied_columns(&mut self, values: &[StoredValue]) {
         for value in values {
             let Some(target) = &value.column else { continue };
-            value.sources.iter().for_each(|source| self.check_copy(source, target));
+            for (source, is_in_subquery) in &value.sources {
+                self.check_copy(source, target);
+                // A note loses only the values of its own person.
+                if *is_in_subquery && self.has_note(target) && self.tokenizer.rules().hide(source) {
+                    self.found.copied_field.get_or_insert_with(|| source.clone());
+                }
+            }
         }
     }
 
