@@ -321,10 +321,10 @@ fn find_incomplete_member<'v>(body: &'v Value, tokenizer: &Tokenizer) -> Option<
     })
 }
 
-/// Returns whether a member, or a parameter such as `where[ward]`, only selects records. A study can have a list of `criteria` too.
+/// Returns whether a member, or a parameter such as `where[ward]`, only selects records. A study can have `criteria` too.
 fn is_condition(name: &str, tokenizer: &Tokenizer) -> bool {
     let name = name.split_once('[').map_or(name, |(first, _)| first);
-    has_conditions(name) && loss_of(name, tokenizer) <= Some(Loss::Members)
+    has_conditions(name) && loss_of(name, tokenizer) <= Some(Loss::Unknown)
 }
 
 /// Returns the `patient` and the `home` of `patient[home][city]`, with which a form sends an object.

@@ -195,7 +195,7 @@ pub(crate) fn kind_of_parent(parent: &str) -> Option<Kind> {
     };
     let mut names = [&*parent, stem_of(&parent)].into_iter();
     let is_document = |name: &str| {
-        const DOCUMENTS: &str = "insurance licence license national passport policy tax";
+        const DOCUMENTS: &str = "insurance licence license national passport policy record tax";
         let stem = ["id", "no", "number"].iter().find_map(|end| name.strip_suffix(end));
         stem.is_some_and(|stem| names_person(stem) || DOCUMENTS.split(' ').any(|word| stem.ends_with(word)))
     };

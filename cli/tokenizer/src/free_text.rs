@@ -126,7 +126,10 @@ impl StandInWriter<'_> {
             true => original.to_owned(),
             false => original.nfc().collect(),
         };
-        let moves_dates = matches!(kind, Kind::Text | Kind::Label) && self.moves_dates();
+        // Without a person, the dates of a record cannot move, and are removed.
+        let has_private_dates =
+            person.is_some() || !field.is_public && (field.is_fhir || self.tokenizer.keys.version() == KeyVersion::Two);
+        let moves_dates = has_private_dates && self.moves_dates();
         let known_values = &self.tokenizer.known_values;
         let findings = find_through_escapes(&text, |text| {
             // A code's name can have a word in common with the patient's, as Bell's palsy does.
@@ -151,8 +154,8 @@ impl StandInWriter<'_> {
             if is_about_anyone {
                 findings.extend(known_values.find_for_anyone(text));
             }
-            if let Some(person) = person.filter(|_| moves_dates) {
-                self.add_dates(text, &mut findings, person, kind);
+            if moves_dates {
+                self.add_dates(text, &mut findings, person.map(Arc::as_ref), kind);
             }
             let mut findings = self.add_other_findings(text, findings, person);
             // These come last, so that a pattern with the same range decides the stand-in.
@@ -170,14 +173,14 @@ impl StandInWriter<'_> {
             return Err(NoticeKind::PossibleNegation);
         }
         let shown = self.replace_findings(&text, findings)?;
-        if moves_dates && person.is_some() && self.tokenizer.serves_prompts {
+        if moves_dates && self.tokenizer.serves_prompts {
             self.tokenizer.moved_dates.remember(&shown);
         }
         Ok(shown)
     }
 
     /// Returns the other people to whom the record of `field` refers, and whether none of them may have been forgotten.
-    fn other_patients(&self, field: &Field, person: Option<&Arc<Person>>) -> (Vec<PersonToken>, bool) {
+    pub(crate) fn other_patients(&self, field: &Field, person: Option<&Arc<Person>>) -> (Vec<PersonToken>, bool) {
         let known_values = &self.tokenizer.known_values;
         let is_known = |patient: &PersonToken| {
             !known_values.has_forgotten() || known_values.has_name(self.tokenizer.token_for_values(*patient))
@@ -460,7 +463,7 @@ impl StandInWriter<'_> {
     }
 
     /// Adds the dates that programs have written into a note. Beside their moved copies, they would reveal the shift.
-    fn add_dates(&self, text: &str, findings: &mut Vec<Finding>, person: &Person, kind: Kind) {
+    fn add_dates(&self, text: &str, findings: &mut Vec<Finding>, person: Option<&Person>, kind: Kind) {
         let mut known_starts = None;
         let version = self.tokenizer.keys.version();
         let dates = find_all_iso_dates(text).filter(|(range, is_joined)| {
@@ -469,12 +472,17 @@ impl StandInWriter<'_> {
         let dates = dates.take(REPLACEMENTS_MAX + 1).filter_map(|(range, is_joined)| {
             let starts: &HashSet<usize> =
                 known_starts.get_or_insert_with(|| findings.iter().map(|finding| finding.range.start).collect());
-            let replacement = match Shift::Earlier.apply_to_text(&text[range.clone()], None, person, version) {
+            let moved = person.and_then(|person| {
+                Shift::Earlier
+                    .apply_to_text(&text[range.clone()], None, person, version)
+                    .ok()
+            });
+            let replacement = match moved {
                 // The birthday has a token.
                 _ if starts.contains(&range.start) => return None,
                 // A label can be published, and then its moved date would reveal the shift too. An id with a moved
                 // date could be another thing's.
-                Ok(date)
+                Some(date)
                     if kind == Kind::Text
                         && !is_joined
                         && !touches_word(text, &range)
@@ -487,7 +495,7 @@ impl StandInWriter<'_> {
             Some(Finding::new(range, replacement))
         });
         let mut dates: Vec<Finding> = dates.collect();
-        if version == KeyVersion::Two {
+        if version == KeyVersion::Two && kind != Kind::Term {
             dates.extend(self.find_other_dates(text, findings, person, kind));
         }
         findings.extend(dates);
@@ -495,7 +503,7 @@ impl StandInWriter<'_> {
 
     /// Returns the dates in other formats than ISO's that are not among the `findings`. Each is removed, or moved and written
     /// as an ISO date, which is the only form that the check for repeated notes recognizes.
-    fn find_other_dates(&self, text: &str, findings: &[Finding], person: &Person, kind: Kind) -> Vec<Finding> {
+    fn find_other_dates(&self, text: &str, findings: &[Finding], person: Option<&Person>, kind: Kind) -> Vec<Finding> {
         let mut dates = find_note_dates(text, &self.tokenizer.rules, REPLACEMENTS_MAX + 1);
         let starts: HashSet<usize> = dates.iter().map(|date| date.range.start).collect();
         // With a short year, the order of the numbers is unknown.
@@ -510,7 +518,7 @@ impl StandInWriter<'_> {
             let day = date.day.filter(|_| kind == Kind::Text);
             let moved = day.and_then(|day| {
                 Shift::Earlier
-                    .apply_to_text(&day.to_string(), None, person, KeyVersion::Two)
+                    .apply_to_text(&day.to_string(), None, person?, KeyVersion::Two)
                     .ok()
             });
             Finding::new(

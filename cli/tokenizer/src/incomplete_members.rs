@@ -74,8 +74,8 @@ impl IncompleteMembers {
 
     /// Notes the `loss` of the member `name`. Outside a record, `items` has those of a page, and `filters` repeats its request.
     pub(crate) fn remember_loss(&mut self, name: &str, loss: Loss, is_in_record: bool) {
-        // These have the whole content of a record or a message, even beside its id.
-        let has_content = ["data", "node", "value"].contains(&name);
+        // Such an object has the whole content of a record or a message, even beside its id.
+        let has_content = loss <= Loss::Members && ["data", "node", "value"].contains(&name);
         let is_field = is_in_record && !has_content || !is_wrapper(name) && !has_conditions(name);
         if is_field && self.loss_of(name) < Some(loss) {
             self.0.insert(normalize(name), loss, 1);

@@ -3,11 +3,27 @@
 
 use crate::document::{MemberName, Part};
 use crate::envelopes::{is_field_of_outcome, is_group_of_people, is_wrapper};
+use crate::field_names::embedded_subject;
 use crate::field_words::ends_with_word;
 use crate::implied_owners::Evidence;
 use crate::stand_ins::StandInWriter;
 
 impl StandInWriter<'_> {
+    /// Returns whether `part` is an object whose members [`Self::have_lost_owner`].
+    pub(crate) fn has_lost_owner(&self, part: &Part) -> bool {
+        matches!(part, Part::Object(members) if self.have_lost_owner(members))
+    }
+
+    /// Returns whether some key is missing, and one of `members` has records that remain.
+    pub(crate) fn keep_some_records(&self, members: &[(MemberName, Part)]) -> bool {
+        let remains = |(name, part): &(MemberName, Part)| {
+            part.has_records()
+                && !part.is_withheld(self.people)
+                && !self.loses_its_people(name.printable().unwrap_or_default(), part)
+        };
+        self.lacks_key && members.iter().any(remains)
+    }
+
     /// Returns whether some of an object's `members` have values that are nobody's, and the others lose their people.
     pub(crate) fn have_lost_owner(&self, members: &[(MemberName, Part)]) -> bool {
         let is_unowned = |position: usize, _| {
@@ -21,9 +37,15 @@ impl StandInWriter<'_> {
         let may_have_owner = |(name, part): &(MemberName, Part)| {
             !part.has_records() || name.printable().is_some_and(|name| !has_page(name))
         };
+        // Such a list says whose the object is, whoever is in its visits or its contacts.
+        let loses_subject = |(name, part): &(MemberName, Part)| {
+            let is_subject = |name: &&str| has_identifiers(name) || embedded_subject(name).is_some() && !has_page(name);
+            let name = name.printable().filter(is_subject);
+            name.is_some_and(|name| part.has_records() && self.loses_its_people(name, part))
+        };
         self.lacks_key
-            && members.iter().all(may_have_owner)
-            && self.lose_their_people(members)
+            && (members.iter().any(loses_subject)
+                || members.iter().all(may_have_owner) && self.lose_their_people(members))
             && members.iter().any(|(_, part)| has_unowned_value(part))
     }
 
@@ -44,7 +66,7 @@ impl StandInWriter<'_> {
                 let is_lost = |item: &Part| item.is_withheld(self.people) || self.loses_its_people("", item);
                 let mut records = items.iter().filter(|item| item.has_records());
                 // One person can have several identifiers.
-                match ends_with_word(name.trim_end_matches('s'), "identifier") {
+                match has_identifiers(name) {
                     true => records.any(is_lost),
                     false => records.all(is_lost),
                 }
@@ -53,6 +75,10 @@ impl StandInWriter<'_> {
             _ => false,
         }
     }
+}
+
+fn has_identifiers(name: &str) -> bool {
+    ends_with_word(name.trim_end_matches('s'), "identifier")
 }
 
 /// Returns whether a member of this `name` has the records of a page or a ward, which has only one person by chance.

@@ -217,7 +217,7 @@ pub(crate) fn last_word_of_preview(text: &str, names: &[Finding]) -> Option<Rang
 /// Returns the end of a folded `text`, if a preview was cut off there inside a known number, id or address, its `value`.
 pub(crate) fn find_cut_value(value: &str, text: &str) -> Option<Range<usize>> {
     const BYTES_MIN: usize = 7;
-    let text = text.strip_suffix("...").or(text.strip_suffix('…')).unwrap_or(text);
+    let text = text.trim_end_matches(['.', '…']);
     let mut starts = (BYTES_MIN..value.len()).rev().filter_map(|length| value.get(..length));
     let start = starts.find(|start| text.ends_with(start))?;
     // The id of a visit can begin with its day.

@@ -21,8 +21,8 @@ const MONTH: &str = "(?:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]{0,
 /// What stands between the two ends of a period, or between the days of a list.
 const CONNECTIVE: &str = " ?(?:[-–—/&]|to|and|or|through|thru|until|till|bis) ?(?:the )?";
 /// The words after which a number is a day, apart from those like "admitted".
-const WORDS_BEFORE_DAY: &str = "after appointment before between born by date due from on or seen since the through till until visit \
-                                mon tue wed thu fri sat sun";
+const WORDS_BEFORE_DAY: &str = "after and appointment before between born by date due from of on or seen since the through till to until \
+                                visit mon tue wed thu fri sat sun";
 
 /// A date in a note.
 pub(crate) struct NoteDate {
@@ -127,6 +127,8 @@ pub(crate) fn find_note_dates(text: &str, rules: &Rules, count_max: usize) -> Ve
         if ends_with_first_day(before) || begins_with_last_day(after) || is_part_of_word(text, date.range.clone()) {
             date.day = None;
         }
+        date.day
+            .take_if(|_| date.month_start.is_some() && may_introduce_result(before));
         // In "diabetes type 2 March 2019", the number must stay.
         if let Some(month_start) = date.month_start.filter(|_| follows_result) {
             *date = NoteDate::uncertain(month_start..date.range.end);
@@ -283,23 +285,29 @@ pub(crate) fn touches_word(text: &str, range: &Range<usize>) -> bool {
         || range.len() == "YYYY-MM-DD".len() && after.starts_with(is_in_word) && !after.starts_with(['T', 'Z'])
 }
 
-/// Returns whether a number after the text `before` it is a day, and no stage or result.
-fn introduces_day(before: &str) -> bool {
+/// Returns whether a number after the text `before` it can be a day as well as a result.
+fn may_introduce_result(before: &str) -> bool {
     // These have a day, unlike "increased to 20" and "an EF of 25".
     static PHRASE: LazyLock<Regex> = LazyLock::new(|| {
         crate::compile(
             r"(?i-u)(?:^ ?(?:and|to)|\b(?:[0-9]{4}|moved|postponed|(?:re)?scheduled|prior) (?:and|to)|\b(?:as|afternoon|date|day|evening|letter|morning|night|visit|week) of) +$",
         )
     });
+    let last_word = before.trim_end().rsplit(' ').next().unwrap_or_default();
+    ["and", "of", "to"]
+        .iter()
+        .any(|word| last_word.eq_ignore_ascii_case(word))
+        && !PHRASE.is_match(before)
+}
+
+/// Returns whether a number after the text `before` it is a day, and no stage or result.
+fn introduces_day(before: &str) -> bool {
     // In "7,9" and "C5,6", the comma joins two numbers.
     if before
         .strip_suffix(',')
         .is_some_and(|number| number.ends_with(char::is_numeric))
     {
         return false;
-    }
-    if PHRASE.is_match(before) {
-        return true;
     }
     let before = before.trim_end_matches([' ', ':']);
     let word = before

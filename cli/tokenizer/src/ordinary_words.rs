@@ -153,6 +153,7 @@ pub(crate) fn is_placeholder(value: &str, is_name: bool) -> bool {
 pub(crate) fn name_of_relative(value: &str) -> Option<&str> {
     const OTHER_RELATIONSHIPS: &str = "aunt auntie child cousin dad grandfather grandma grandmother grandpa great half maternal mom \
         mum my nephew niece older paternal sibling son step stepfather stepmother twin uncle younger";
+    const SURNAMES: [&str; 6] = ["Child", "Cousin", "Parent", "Self", "Son", "Younger"];
     const DESCRIBING_WORDS: &str = "family had has in member of relation relative side unknown who with";
     let is_relationship = |word: &str| {
         let word = word.trim_matches([' ', ',', ':', '-', '(', ')']).trim_end_matches("'s");
@@ -163,15 +164,19 @@ pub(crate) fn name_of_relative(value: &str) -> Option<&str> {
         .split_inclusive([' ', '-'])
         .take_while(|word| is_relationship(word));
     let name = &value[start.map(str::len).sum::<usize>()..];
-    // Unless punctuation sets it off, a word such as Parent or Son at the end is the surname.
-    let parts = [" (", ", ", " - "].iter().find_map(|signs| name.split_once(signs));
-    let parts = parts.filter(|(_, end)| end.split([' ', '-']).all(is_relationship));
-    let name = parts.map_or(name, |(name, _)| name);
+    let mut name = name.split_once(" (").map_or(name, |(name, _)| name);
+    // Unless punctuation sets it off, a word such as Parent or Son at the end is the surname, and Diabetic Mother has no name.
+    while let Some((start, last)) = name.rsplit_once(' ')
+        && is_relationship(last)
+        && (start.ends_with([',', '-']) || start.contains(' ') && !SURNAMES.contains(&last))
+    {
+        name = start.trim_end_matches([',', '-', ' ']);
+    }
     // Somebody has typed the whole name in lower case.
     let is_plain = name == value && name.split(' ').count() == 2;
     let is_part_of_name = |word: &str| {
         PARTICLES.contains(&word)
-            || ["Child", "Cousin", "Parent", "Self", "Son", "Younger"].contains(&word)
+            || SURNAMES.contains(&word)
             || word.starts_with(|sign: char| sign.is_alphabetic() && (is_plain || !sign.is_lowercase()))
                 && !is_relationship(word)
                 && !DESCRIBING_WORDS
@@ -235,6 +240,7 @@ pub(crate) fn is_negation(text: &str, range: Range<usize>) -> bool {
     let follows_word = before.trim_end_matches(' ').ends_with(char::is_alphabetic);
     let is_negation = match (word, next) {
         ("no", Some(_)) => true,
+        ("no", None) => before.ends_with(": "),
         ("non", _) if after.starts_with('-') => true,
         ("안", Some(next)) => next.starts_with(KOREAN_VERB_STARTS),
         (word, Some(_)) if NEGATIONS.contains(&word) => true,

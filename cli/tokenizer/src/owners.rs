@@ -322,8 +322,8 @@ impl<'a> Planner<'a> {
                 .is_some_and(|(_, id)| fields.named_ids.iter().any(|(other, _)| other == id));
         // A rule that keeps the people's ids must not show the login of their account, or the number of their insurance.
         let would_keep_other_id = self.keys.version() == KeyVersion::Two
-            && place.has_certain_person
-            && (is_other_role(place.name) || place.name.eq_ignore_ascii_case("member"))
+            && (is_other_role(place.name) && place.person.is_some()
+                || place.name.eq_ignore_ascii_case("member") && place.has_certain_person)
             && !fields.has_birthday
             && fields.has_only_plain_id()
             && fields.own_ids.iter().any(|(_, rule)| rule.keeps_values());

@@ -176,8 +176,8 @@ pub(crate) struct PersonFields<'v, 'r> {
 impl<'v, 'r> PersonFields<'v, 'r> {
     pub(crate) fn collect(members: impl Iterator<Item = Member<'v, 'r>>, version: KeyVersion) -> Self {
         let (mut fields, mut last_own_id, mut has_other_key) = (Self::default(), None, false);
-        let (mut id_of_subject, mut has_own_identity, mut has_id_of_role) = (None, false, false);
-        let (mut position_of_user, mut has_name_token) = (None, false);
+        let (mut id_of_subject, mut has_own_identity, mut has_own_name_part) = (None, false, false);
+        let (mut roles, mut has_name_token) = (Vec::new(), false);
         for member @ (name, rule, value) in members {
             has_other_key |= is_named_id(name) && rule.is_none_or(|rule| !rule.names_person());
             if let Some(unclaimed) = UnclaimedId::of(member) {
@@ -212,6 +212,8 @@ impl<'v, 'r> PersonFields<'v, 'r> {
                 id_of_subject = single_id(value).map(|id| (name, id));
             }
             has_own_identity = has_own_identity || rule.kind == Kind::Date(Shift::Birthday) && !name.contains('.');
+            let is_own_name = rule.kind == Kind::Name && !rule.is_name_of_other && !name.contains('.');
+            has_own_name_part |= is_own_name && rule.name_part.is_some();
             fields.has_birthday |= rule.kind == Kind::Date(Shift::Birthday);
             fields.has_personal_name =
                 fields.has_personal_name || rule.kind == Kind::Name && !rule.is_name_of_other && !is_plain_name(name);
@@ -299,8 +301,7 @@ impl<'v, 'r> PersonFields<'v, 'r> {
                     fields.inner_ids.push((id, rule));
                 }
                 false if rule.is_plain_person_id() && is_id_of_role(name) => {
-                    has_id_of_role = true;
-                    position_of_user = position_of_user.or(is_id_of_user(name).then_some(fields.named_ids.len()));
+                    roles.push((fields.named_ids.len(), name));
                     fields.named_ids.push((id, rule));
                 }
                 false => fields.named_ids.push((id, rule)),
@@ -312,17 +313,20 @@ impl<'v, 'r> PersonFields<'v, 'r> {
             let stand_in = ids.find(|(id, _)| is_integer_stand_in(id));
             fields.unreadable = fields.unreadable.or(stand_in.map(|(_, rule)| *rule));
         }
-        // The sets of earlier releases keep the user's token, and need the keys for both ids.
-        if let Some(position) = position_of_user
-            && has_own_identity
-            && fields.has_name
-            && !fields.own_ids.is_empty()
-            && version == KeyVersion::Two
+        // The sets of earlier releases keep the role's token, and need the keys for both ids.
+        let has_own_person = (has_own_identity && fields.has_name || has_own_name_part) && !fields.own_ids.is_empty();
+        for &(position, name) in roles
+            .iter()
+            .rev()
+            .filter(|_| has_own_person && version == KeyVersion::Two)
         {
-            fields.inner_ids.push(fields.named_ids.remove(position));
+            let (id, rule) = fields.named_ids.remove(position);
+            fields.inner_ids.push((id, rule));
+            // A member's id may be the person's in a claim, or the number of their insurance in their own row.
+            fields.renamed_id = fields.renamed_id.or((!is_id_of_user(name)).then_some((name, id)));
         }
-        // A row with a birthday may be a person's own or a claim, so it needs the keys for both ids.
-        if has_own_identity && has_id_of_role {
+        // A row with a birthday or a surname may be a person's own or a claim, so it needs the keys for both ids.
+        if (has_own_identity || has_own_name_part) && !roles.is_empty() {
             fields.listed_ids.extend(fields.own_ids.first().map(|(id, _)| *id));
         }
         match id_of_subject {

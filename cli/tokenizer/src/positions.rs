@@ -64,7 +64,7 @@ impl<'a> StandInWriter<'a> {
         }
     }
 
-    /// Renders an item of a list while some list loses a record. If it describes somebody, its lists pair only with each other.
+    /// Renders an item of a list that loses a record. If it describes somebody, its lists pair only with each other.
     pub(crate) fn render_with_own_lists(&mut self, item: &Part) -> Result<Option<Value>, MissingKey> {
         if self.is_plain_item(item) {
             return self.render_item(item);
@@ -140,8 +140,7 @@ impl<'a> StandInWriter<'a> {
             Part::Array { items, .. } => {
                 items.iter().any(|item| item.is_withheld(self.people)) && self.is_mixed(items.iter())
             }
-            Part::Object(members) => self.have_lost_owner(members),
-            _ => false,
+            item => self.has_lost_owner(item),
         }
     }
 

@@ -102,17 +102,15 @@ impl<'a> StandInWriter<'a> {
                 let (mut has_value, mut has_lost_record) = (false, false);
                 let is_missing = |item: &Part| matches!(item, Part::Record(..)) && item.is_withheld(self.people);
                 let lacks_person = self.lacks_key && items.iter().any(is_missing);
-                let loses_records = !self.shortened_lists.is_empty();
-                let is_shortened = loses_records && items.iter().any(|item| item.is_withheld(self.people));
-                let has_own_lists =
-                    |item: &Part| loses_records && matches!(item, Part::Object(_)) && item.has_records();
+                let is_lost = |item: &Part| item.is_withheld(self.people) || self.has_lost_owner(item);
+                let is_shortened = !self.shortened_lists.is_empty() && items.iter().any(is_lost);
                 for item in items {
                     let value = match self.is_unpaired_list(item) {
                         true => Ok(self.render_unpaired_list(item, None)),
                         false if self.is_incomplete_row(item) || lacks_person && self.is_unowned_object(item) => {
                             Err(MissingKey)
                         }
-                        false if is_shortened || has_own_lists(item) => self.render_with_own_lists(item),
+                        false if is_shortened => self.render_with_own_lists(item),
                         false => self.render_item(item),
                     };
                     match value {
@@ -160,6 +158,7 @@ impl<'a> StandInWriter<'a> {
                 || self.lacks_key && members.iter().any(|(_, part)| self.is_unowned_object(part)));
         let is_map_by_id = !members.iter().any(is_known);
         let has_id = self.tokenizer.serves_prompts && have_id(members);
+        let has_other_records = self.keep_some_records(members);
         for (name, part) in members {
             let is_entry = match name {
                 MemberName::Personal(name) => {
@@ -172,6 +171,10 @@ impl<'a> StandInWriter<'a> {
             let value = match is_map_of_records || is_entry {
                 _ if is_map_by_id && self.is_id_of_lost_record(name) && self.is_plain_item(part) => {
                     self.tokenizer.notices.add_removed("(unnamed)");
+                    None
+                }
+                _ if has_other_records && self.has_lost_owner(part) => {
+                    self.tokenizer.notices.add_removed("(records)");
                     None
                 }
                 _ if is_unpaired => self.render_unpaired_list(part.without_doubt(), name.printable()),
@@ -413,7 +416,7 @@ impl<'a> StandInWriter<'a> {
             self.tokenizer.shown_numbers.insert(value.to_owned(), (), 1);
         }
         let text = match field.kind {
-            Kind::Keep if field.is_fhir && person.is_some_and(|person| self.is_known_number(field, person)) => {
+            Kind::Keep if field.is_fhir && self.is_known_number(field, person) => {
                 return Err(NoticeKind::KnownNumber);
             }
             Kind::Keep | Kind::Canonical if field.is_fhir && self.has_id_in_url(field, person) => {
@@ -526,6 +529,13 @@ impl<'a> StandInWriter<'a> {
                 }
             }
             Kind::Reference | Kind::Canonical => self.reference(field, person).ok_or(NoticeKind::WrongForm)?,
+            // Many servers accept the type before the query.
+            Kind::Query
+                if let Some((name, query)) = value.split_once('?')
+                    && Definition::of_resource(name).is_some() =>
+            {
+                format!("{name}?{}", self.query("", query, person).ok_or(NoticeKind::WrongForm)?)
+            }
             Kind::Query => self.query("", value, person).ok_or(NoticeKind::WrongForm)?,
             Kind::Uuid => self.tokenizer.keys.uuid(value.trim_start_matches("urn:uuid:")),
             Kind::Oid => self.tokenizer.keys.oid(value.trim_start_matches("urn:oid:")),
@@ -666,7 +676,7 @@ impl<'a> StandInWriter<'a> {
         if let Some(reference) = Reference::parse(text) {
             // A personal health record has a server for each person.
             if may_have_id_in_url(reference.prefix)
-                && person.is_some_and(|person| self.has_known_value(reference.prefix, person))
+                && person.is_some_and(|person| self.has_known_value(reference.prefix, person.token()))
             {
                 return None;
             }

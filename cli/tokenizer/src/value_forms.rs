@@ -47,7 +47,22 @@ pub(crate) fn other_forms(class: ValueClass, value: &str) -> Vec<String> {
     let mut forms = usual_forms(class, value);
     forms.extend(contents.iter().flat_map(|content| usual_forms(class, content)));
     forms.append(&mut contents);
+    forms.extend(
+        without_label(value)
+            .filter(|_| matches!(class, ValueClass::Id(..)))
+            .map(str::to_owned),
+    );
     forms
+}
+
+/// Returns the long number in `MRN-00778899` or `Patient/44556677`, which a note can have on its own.
+fn without_label(id: &str) -> Option<&str> {
+    const DIGITS_MIN: usize = 7;
+    let (label, digits) = id.split_once(['-', '/'])?;
+    let is_label = ["mr", "mrn", "patient"]
+        .iter()
+        .any(|word| label.eq_ignore_ascii_case(word));
+    (is_label && digits.len() >= DIGITS_MIN && digits.bytes().all(|byte| byte.is_ascii_digit())).then_some(digits)
 }
 
 /// Returns what a field says if its `value` has escapes, another encoding, underscores in place of spaces, or JSON.
@@ -262,7 +277,7 @@ pub(crate) fn find_with_other_separators<'a>(value: &'a str, text: &'a str) -> i
         && !value.contains('@')
         && signs().count() >= SIGNS_MIN;
     // A list of readings has commas.
-    let separators = if has_letter { " ,.-/#_" } else { " .-/" };
+    let separators = if has_letter { " ,.-/#_:" } else { " .-/" };
     let length_at = move |start: usize| {
         let mut rest = &text[start..];
         for sign in signs() {

@@ -603,6 +603,7 @@ fn a_record_whose_person_is_in_a_list_goes_with_them_and_takes_nobody_elses_valu
     for record in [
         r#"{"identifiers":[{"mrn":"ID"},{"mrn":"8"}],"code":"CODE"}"#,
         r#"{"code":"CODE","patientInfo":[{"mrn":ID,"name":"Ann Jones"}]}"#,
+        r#"{"identifiers":[{"mrn":ID}],"code":"CODE","visits":[{"mrn":ID}],"contacts":[{"mrn":8}]}"#,
         r#"{"code":"CODE","patient_docs":[{"mrn":ID}]}"#,
         r#"{"code":"CODE","patientConnection":{"edges":[{"node":{"mrn":ID}}]}}"#,
         r#"{"Patient":{"Identifiers":[{"mrn":"ID"}]},"Orders":[{"Results":[{"code":"CODE"}]}]}"#,
@@ -615,6 +616,13 @@ fn a_record_whose_person_is_in_a_list_goes_with_them_and_takes_nobody_elses_valu
             let shown = run_with("mrn=person; name=name; code=keep", &["8"]).hide(&input);
             assert!(!shown.contains("B20") && shown.contains("E11"), "{input}: {shown}");
         }
+    }
+    for input in [
+        r#"{"a":{"code":"B20","identifiers":[{"mrn":7}]},"b":{"code":"E11","identifiers":[{"mrn":8}]}}"#,
+        r#"{"patients":[{"mrn":7},{"mrn":8,"code":"E11"}],"series":[{"author":{"mrn":8},"code":["B20","J45"]}]}"#,
+    ] {
+        let shown = run_with("mrn=person; code=keep", &["8"]).hide(input);
+        assert!(!shown.contains("B20") && shown.contains("E11"), "{shown}");
     }
     let page = json!({"code": "OK", "results": [{"mrn": 7}]});
     let shown = run_with("mrn=person; code=keep", &[]).json(&page);

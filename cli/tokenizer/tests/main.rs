@@ -34,6 +34,7 @@ mod revealed_files;
 mod revealing_values;
 mod spellings;
 mod spread_values;
+mod uncertain_owners;
 
 use std::sync::Arc;
 

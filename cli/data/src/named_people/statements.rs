@@ -112,6 +112,12 @@ fn qualifier_in(before: &str) -> Option<String> {
     name.map(str::to_lowercase)
 }
 
+/// Returns whether `statement` has what begins a comment in some dialects. With a backslash or a double quote, a string may end elsewhere.
+fn may_have_other_comment(statement: &str) -> bool {
+    let has_start = |code: &str| code.replace("#>", "").contains('#') || code.contains("//");
+    statement.split('\'').step_by(2).any(has_start) || statement.contains(['\\', '"']) && has_start(statement)
+}
+
 /// Returns the table that an SQL statement changes.
 fn written_table(statement: &str) -> Option<&str> {
     static TABLE: LazyLock<Regex> = LazyLock::new(|| {
@@ -170,9 +176,7 @@ pub(super) fn in_statement(statement: &str, request: &Value, rules: &Rules, ids:
     let mut may_select_others = table.is_none()
         || count_words(statement, &["or", "xor", "not", "when", "false"]) > 0
         || ["--", "/*", "||"].iter().any(|signs| statement.contains(signs))
-        // These begin a comment in some dialects.
-        || statement.contains('#')
-        || statement.contains("//");
+        || may_have_other_comment(statement);
     let (conditions, aliases) = (CONDITION.captures_iter(statement), tables_by_alias(statement));
     let names_person = |(name, _): &(Match<'_>, Match<'_>)| {
         let subject = if is_sql {
@@ -581,6 +585,10 @@ mod tests {
             ("UPDATE patients a SET note = 'fell, had a stroke' WHERE a.id = 7", "7 "),
             ("SELECT code FROM visits # WHERE patient_id = 7", "7 "),
             ("SELECT code FROM visits WHERE coalesce(patient_id = 7, true)", "7 "),
+            (
+                "SELECT code FROM visits WHERE patient_id = 7 AND system = 'http://loinc.org#a'",
+                "7",
+            ),
             ("{ Patient(id: 7) { code } }", "7 "),
             ("{ patients_by_pk(id: 7) { code } }", "7 "),
             ("SELECT 1 FROM patients WHERE id IN (SELECT patient_id FROM visits)", ""),

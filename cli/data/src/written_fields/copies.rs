@@ -2,9 +2,23 @@
 
 use symbolon_tokenizer::json::Value;
 
-use super::{COMPARISONS, FieldChecker};
+use super::FieldChecker;
 use crate::named_people::StoredValue;
 use crate::written_paths::names_in_path;
+
+/// The operators of MongoDB that return no value of their operands.
+const OPAQUE_OPERATORS: [&str; 10] = [
+    "$eq",
+    "$ne",
+    "$gt",
+    "$gte",
+    "$lt",
+    "$lte",
+    "$in",
+    "$size",
+    "$strLenCP",
+    "$type",
+];
 
 impl FieldChecker<'_> {
     /// Checks the `members` of an object, which may be an operation of a JSON Patch or an update for MongoDB.
@@ -27,7 +41,9 @@ impl FieldChecker<'_> {
         match expression {
             Value::Array(items) => items.iter().for_each(|item| self.check_expression(target, item)),
             Value::Object(members) => {
-                let operations = members.iter().filter(|(name, _)| !COMPARISONS.contains(&name.as_str()));
+                let operations = members
+                    .iter()
+                    .filter(|(name, _)| !OPAQUE_OPERATORS.contains(&name.as_str()));
                 operations.for_each(|(_, operands)| self.check_expression(target, operands));
             }
             value if let Some(source) = value.as_text().and_then(|text| text.strip_prefix('$')) => {

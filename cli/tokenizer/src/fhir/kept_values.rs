@@ -6,7 +6,7 @@ use crate::dates::find_iso_dates;
 use crate::document::Field;
 use crate::field_words::field_words;
 use crate::json::Scalar;
-use crate::keys::Person;
+use crate::keys::{Person, PersonToken};
 use crate::rules::Kind;
 use crate::stand_ins::{COUNTER_DIGITS_MAX, StandInWriter};
 
@@ -14,9 +14,20 @@ use crate::stand_ins::{COUNTER_DIGITS_MAX, StandInWriter};
 const DISTINCTIVE_BYTES_MIN: usize = 9;
 
 impl StandInWriter<'_> {
+    /// Returns whether `field` has a value of its `person`, or without one, of a patient whom a conditional reference selects.
+    pub(crate) fn is_known_number(&self, field: &Field, person: Option<&Arc<Person>>) -> bool {
+        match person {
+            Some(person) => self.is_number_of(field, person.token()),
+            None => {
+                let (patients, _) = self.other_patients(field, None);
+                patients.into_iter().any(|patient| self.is_number_of(field, patient))
+            }
+        }
+    }
+
     /// Returns whether `field` has a long id or a phone number of `person`: as a JSON number, as in a form's answer, or in a
     /// hospital's own code.
-    pub(crate) fn is_known_number(&self, field: &Field, person: &Person) -> bool {
+    fn is_number_of(&self, field: &Field, person: PersonToken) -> bool {
         let value = field.value.canonical();
         let may_have_value = match field.value {
             Scalar::Literal(_) => value.bytes().all(|byte| byte.is_ascii_digit()),
@@ -36,11 +47,9 @@ impl StandInWriter<'_> {
     }
 
     /// Returns whether `text` has an id, a number or two words of a name of `person`.
-    pub(crate) fn has_known_value(&self, text: &str, person: &Person) -> bool {
+    pub(crate) fn has_known_value(&self, text: &str, person: PersonToken) -> bool {
         let known_values = &self.tokenizer.known_values;
-        !known_values
-            .find_for_person(person.token(), text, Kind::Term)
-            .is_empty()
+        !known_values.find_for_person(person, text, Kind::Term).is_empty()
     }
 
     /// Returns whether `field` has such a code, and the numbers of `person` may have been forgotten.
@@ -67,7 +76,7 @@ impl StandInWriter<'_> {
             part.len() >= DISTINCTIVE_BYTES_MIN && may_be_id(part) && !(field.rule.field == "url" && has_word(part))
         };
         match person {
-            Some(person) => self.has_known_value(url, person),
+            Some(person) => self.has_known_value(url, person.token()),
             None if !url.split(['/', ':', '?', '&', '=', '|']).any(is_distinctive) => false,
             None => match known_values.prepare_for_anyone() {
                 Ok(()) => known_values

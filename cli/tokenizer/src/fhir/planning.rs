@@ -75,7 +75,7 @@ impl<'a> Planner<'a> {
             self.contained_things.clear();
         }
         // A `fullUrl` holds only inside its own bundle, and the bundles in that.
-        if place.name != "resource" && text_of(&resource, "resourceType") == Some("Bundle") {
+        if !["resource", "contained"].contains(&place.name) && text_of(&resource, "resourceType") == Some("Bundle") {
             self.bundled_patients.clear();
             self.bundled_things.clear();
         }

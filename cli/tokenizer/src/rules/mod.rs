@@ -621,8 +621,12 @@ impl Rules {
         let (kind_by_rule, kind_by_name) = (parent_rule.map(|rule| rule.kind), kind_of_parent(parent));
         // A position or a label can stand in between, as in `phones.0.value` and `phones.home.value`.
         let grandparent = earlier.last().map_or("", |start| &path.letters[*start..*parent_start]);
-        if kind_by_rule.or(kind_by_name).is_none() && is_label_of_item(parent) && kind_of_parent(grandparent).is_some()
-        {
+        let may_be_personal = || match kind_of_parent(grandparent) {
+            // So can a part of a name or an address, as in `name.given.value` and `address.postal.code`.
+            Some(Kind::Name | Kind::Alias) if name == "value" || parent == "postal" => true,
+            kind => kind.is_some() && is_label_of_item(parent),
+        };
+        if kind_by_rule.or(kind_by_name).is_none() && !grandparent.is_empty() && may_be_personal() {
             return None;
         }
         let yields = match (name, kind_by_rule.or(kind_by_name)) {

@@ -1,0 +1,69 @@
+//! A record reveals nothing although another id stands beside its person's, or its person is named indirectly.
+
+use serde_json::json;
+use symbolon_tokenizer::{FHIR_RULES, KeyVersion, Rules};
+
+use crate::{Run, blank, rules};
+
+#[test]
+fn the_id_of_a_user_or_a_member_does_not_take_the_place_of_the_patients() {
+    let fields = "id=person keep; name=name; last_name=name; dob=birthday; code=keep";
+    let mut run = Run::with_keys(rules(fields), true, KeyVersion::Two);
+    ["8", "31", "W123456789", "bob.lee"]
+        .into_iter()
+        .for_each(|id| run.release(id));
+    let shown = run.hide("id,last_name,code,user.id\n7,Jones,B20,31\n8,Lee,I10,7\n");
+    assert_eq!(blank(&shown), "id,last_name,code,user.id\n8,_,I10,_\n");
+    let header = "id,name,dob,Member.ID\n";
+    assert_eq!(run.hide(&format!("{header}8,Bob Lee,1980-05-15,W123456789\n")), header);
+    let shown = run.hide(r#"{"id":8,"name":"Bob Lee","user":{"id":"bob.lee"}}"#);
+    assert!(shown.contains('8') && !shown.contains("bob.lee"), "{shown}");
+}
+
+#[test]
+fn a_code_loses_dates_and_values_however_its_patient_is_named() {
+    let mut run = Run::with_keys(Rules::parse(FHIR_RULES).unwrap(), false, KeyVersion::Two);
+    run.json(
+        &json!({"resourceType": "Patient", "id": "7", "identifier": [{"system": "urn:mrn", "value": "MR-778899"}],
+        "name": [{"family": "Jones", "given": ["Ann"]}]}),
+    );
+    let code = json!({"text": "Biopsy 2026-03-14", "coding": [
+        {"system": "urn:local", "code": "MR-778899"},
+        {"system": "urn:local", "code": "Ann_Jones.pdf"},
+        {"system": "http://snomed.info/sct", "code": "86273004", "display": "Biopsy 2026-03-14"},
+    ]});
+    for subject in ["Patient/7", "Patient?identifier=urn:mrn|MR-778899"] {
+        let procedure = json!({"resourceType": "Procedure", "subject": {"reference": subject}, "code": code});
+        let shown = run.json(&procedure).to_string();
+        assert!(shown.contains("Biopsy [removed]"), "{shown}");
+        assert!(
+            !["2026", "778899", "Jones"].iter().any(|value| shown.contains(value)),
+            "{shown}"
+        );
+    }
+}
+
+#[test]
+fn a_conditional_create_keeps_its_condition_after_a_type() {
+    let request = json!({"method": "POST", "url": "Patient", "ifNoneExist": "Patient?identifier=urn:mrn|MR-778899"});
+    let shown = Run::with_keys(Rules::parse(FHIR_RULES).unwrap(), false, KeyVersion::Two)
+        .json(&json!({"resourceType": "Bundle", "type": "transaction", "entry": [{"request": request}]}));
+    let condition = shown["entry"][0]["request"]["ifNoneExist"].as_str().unwrap();
+    assert_eq!(blank(condition), "Patient?identifier=urn:mrn|_");
+}
+
+#[test]
+fn a_note_loses_the_record_number_without_its_prefix_and_keeps_the_answer_no() {
+    let record = json!({"id": "Patient/44556677", "name": "Jiwoo No", "mrn": "MRN-00778899",
+        "note": "chart 44556677, file 00778899. Allergies: no"});
+    let shown = Run::new("id=person; name=name; mrn=id; note=text").json(&record);
+    assert_eq!(blank(shown["note"].as_str().unwrap()), "chart _, file _. Allergies: no");
+}
+
+#[test]
+fn a_rule_for_any_value_shows_no_part_of_a_name_or_an_address() {
+    let record = json!({"id": 7, "name": {"given": {"value": "Annabel"}}, "medical_record_number": {"value": "MR778899"},
+        "address": {"line": {"value": "12 Baker Street"}, "postal": {"code": "LS1 4AB"}, "country": {"code": "GB"}}});
+    let shown = Run::new("id=person keep; value=keep; code=keep").json(&record);
+    assert_eq!(shown, json!({"id": 7, "address": {"country": {"code": "GB"}}}));
+}
