@@ -129,7 +129,9 @@ impl Markup {
         let value = without_control_characters(value);
         match self {
             Self::Markdown => with_escaped_underscores(&escapes.iter().fold(without_block_markers(&value), replace)),
-            Self::Html | Self::Xml => escapes.iter().fold(value, replace),
+            Self::Html => escapes.iter().fold(value, replace),
+            // A comment must not have two hyphens in a row.
+            Self::Xml => escapes.iter().fold(value, replace).replace("--", "-&#45;"),
         }
     }
 }

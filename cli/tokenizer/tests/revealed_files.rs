@@ -94,3 +94,17 @@ fn json_in_a_cell_or_in_a_code_block_stays_valid() {
         ["See\n\n```json\n", r#"["Ann \"Nan\"\nSmith"]"#, "\n```\n"].concat()
     );
 }
+
+#[test]
+fn a_revealed_value_neither_ends_a_comment_nor_loses_a_line_or_a_caret() {
+    let values = [("TKN-aaaaaaaaaaaa".to_owned(), "A--B^C\nD".to_owned())].into();
+    for (markup, text, expected) in [
+        (Xml, "<!-- # -->", "<!-- A-&#45;B^C\nD -->"),
+        (Xml, "<a b='#'/>", "<a b='A-&#45;B^C&#10;D'/>"),
+        (Markdown, "Dear #", r"Dear A--B\^C<br>D"),
+    ] {
+        let mut file = TokenizedFile::decode(text.replace('#', "TKN-aaaaaaaaaaaa").as_bytes()).unwrap();
+        file.markup = Some(markup);
+        assert_eq!(file.reveal(&values).unwrap().bytes, expected.as_bytes());
+    }
+}
