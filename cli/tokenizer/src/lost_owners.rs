@@ -9,7 +9,7 @@ use crate::implied_owners::Evidence;
 use crate::stand_ins::StandInWriter;
 
 impl StandInWriter<'_> {
-    /// Returns whether `part` is an object whose members [`Self::have_lost_owner`].
+    /// Returns whether `part` is an object that would still describe a person whom one of its lists loses.
     pub(crate) fn has_lost_owner(&self, part: &Part) -> bool {
         matches!(part, Part::Object(members) if self.have_lost_owner(members))
     }
@@ -37,7 +37,7 @@ impl StandInWriter<'_> {
         let may_have_owner = |(name, part): &(MemberName, Part)| {
             !part.has_records() || name.printable().is_some_and(|name| !has_page(name))
         };
-        // Such a list says whose the object is, whoever is in its visits or its contacts.
+        // A list such as `identifiers` names the object's person, even if its visits or contacts name others.
         let loses_subject = |(name, part): &(MemberName, Part)| {
             let is_subject = |name: &&str| has_identifiers(name) || embedded_subject(name).is_some() && !has_page(name);
             let name = name.printable().filter(is_subject);

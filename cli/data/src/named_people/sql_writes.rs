@@ -174,7 +174,7 @@ impl Writes<'_> {
         }
     }
 
-    /// Adds the sources of `columns` in each part of a union, or in a query in brackets.
+    /// Adds what `columns` get from each part of a union, or in a query in brackets.
     fn add_copies(&mut self, columns: &[ObjectName], body: &SetExpr) {
         match body {
             SetExpr::Query(query) => self.add_copies(columns, &query.body),

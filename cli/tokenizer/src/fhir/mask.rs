@@ -7,7 +7,7 @@ use crate::json::Value;
 /// The code with which FHIR's extension `data-absent-reason` says that a value is withheld.
 pub(crate) const MASKED: &str = "masked";
 
-/// The mask for one element.
+/// The placeholder that says that an element was hidden.
 #[derive(Clone, Copy)]
 pub(crate) struct Mask(pub(super) &'static Element);
 
