@@ -26,14 +26,9 @@ impl StandInWriter<'_> {
 
     /// Returns whether some of an object's `members` have values that are nobody's, and the others lose their people.
     pub(crate) fn have_lost_owner(&self, members: &[(MemberName, Part)]) -> bool {
-        let is_unowned = |position: usize, _| {
-            self.fields.get(position).is_some_and(|field| {
-                let describes_response = field.describes_page() || is_field_of_outcome(&field.rule.field);
-                field.person.is_none() && !field.is_fhir && !field.is_guarded && !describes_response
-            })
-        };
-        let has_unowned_value =
-            |part: &Part| !part.has_records() && part.has_field_outside(&|_| true, false, &is_unowned);
+        if !self.lacks_key {
+            return false;
+        }
         let may_have_owner = |(name, part): &(MemberName, Part)| {
             !part.has_records() || name.printable().is_some_and(|name| !has_page(name))
         };
@@ -43,9 +38,17 @@ impl StandInWriter<'_> {
             let name = name.printable().filter(is_subject);
             name.is_some_and(|name| part.has_records() && self.loses_its_people(name, part))
         };
-        self.lacks_key
-            && (members.iter().any(loses_subject)
-                || members.iter().all(may_have_owner) && self.lose_their_people(members))
+        let has_lost_subject = members.iter().any(loses_subject);
+        let is_unowned = |position: usize, _| {
+            self.fields.get(position).is_some_and(|field| {
+                // Beside a person's identifiers, a `status` is theirs.
+                let is_outcome = !has_lost_subject && is_field_of_outcome(&field.rule.field);
+                field.person.is_none() && !field.is_fhir && !field.is_guarded && !field.describes_page() && !is_outcome
+            })
+        };
+        let has_unowned_value =
+            |part: &Part| !part.has_records() && part.has_field_outside(&|_| true, false, &is_unowned);
+        (has_lost_subject || members.iter().all(may_have_owner) && self.lose_their_people(members))
             && members.iter().any(|(_, part)| has_unowned_value(part))
     }
 
@@ -78,7 +81,7 @@ impl StandInWriter<'_> {
 }
 
 fn has_identifiers(name: &str) -> bool {
-    ends_with_word(name.trim_end_matches('s'), "identifier")
+    name.eq_ignore_ascii_case("ids") || ends_with_word(name.trim_end_matches('s'), "identifier")
 }
 
 /// Returns whether a member of this `name` has the records of a page or a ward, which has only one person by chance.

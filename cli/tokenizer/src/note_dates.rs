@@ -293,11 +293,17 @@ fn may_introduce_result(before: &str) -> bool {
             r"(?i-u)(?:^ ?(?:and|to)|\b(?:[0-9]{4}|moved|postponed|(?:re)?scheduled|prior) (?:and|to)|\b(?:as|afternoon|date|day|evening|letter|morning|night|visit|week) of) +$",
         )
     });
+    static CHANGE: LazyLock<Regex> = LazyLock::new(|| {
+        crate::compile(
+            r"(?i-u)\b(?:cut|(?:de|in)creased|down|dropped|fell|lowered|raised|reduced|rose|tapered|titrated|up) (?:by|from) +$",
+        )
+    });
     let last_word = before.trim_end().rsplit(' ').next().unwrap_or_default();
     ["and", "of", "to"]
         .iter()
         .any(|word| last_word.eq_ignore_ascii_case(word))
         && !PHRASE.is_match(before)
+        || CHANGE.is_match(before)
 }
 
 /// Returns whether a number after the text `before` it is a day, and no stage or result.

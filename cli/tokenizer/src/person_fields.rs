@@ -19,8 +19,8 @@ use crate::json::{Scalar, Value, is_number};
 use crate::keys::{KeyVersion, PersonToken, is_integer_stand_in, is_name_token};
 use crate::name_owners::has_other_owner;
 use crate::person_ids::{
-    has_name_and_id, ids_in_cell, is_displayed_name, is_indirect_link, is_link_within_other_person, is_person_id,
-    is_placeholder_id, is_rounded,
+    has_name_and_id, id_without_qualifier, ids_in_cell, is_displayed_name, is_indirect_link,
+    is_link_within_other_person, is_person_id, is_placeholder_id, is_rounded,
 };
 use crate::rules::{Kind, Rule, Rules, normalize};
 
@@ -176,7 +176,8 @@ pub(crate) struct PersonFields<'v, 'r> {
 impl<'v, 'r> PersonFields<'v, 'r> {
     pub(crate) fn collect(members: impl Iterator<Item = Member<'v, 'r>>, version: KeyVersion) -> Self {
         let (mut fields, mut last_own_id, mut has_other_key) = (Self::default(), None, false);
-        let (mut id_of_subject, mut has_own_identity, mut has_own_name_part) = (None, false, false);
+        let (mut id_of_subject, mut has_own_birthday) = (None, false);
+        let (mut has_own_name, mut has_own_name_part) = (false, false);
         let (mut roles, mut has_name_token) = (Vec::new(), false);
         for member @ (name, rule, value) in members {
             has_other_key |= is_named_id(name) && rule.is_none_or(|rule| !rule.names_person());
@@ -211,8 +212,9 @@ impl<'v, 'r> PersonFields<'v, 'r> {
             if rule.is_plain_person_id() && is_id_of_subject(name) {
                 id_of_subject = single_id(value).map(|id| (name, id));
             }
-            has_own_identity = has_own_identity || rule.kind == Kind::Date(Shift::Birthday) && !name.contains('.');
+            has_own_birthday = has_own_birthday || rule.kind == Kind::Date(Shift::Birthday) && !name.contains('.');
             let is_own_name = rule.kind == Kind::Name && !rule.is_name_of_other && !name.contains('.');
+            has_own_name |= is_own_name;
             has_own_name_part |= is_own_name && rule.name_part.is_some();
             fields.has_birthday |= rule.kind == Kind::Date(Shift::Birthday);
             fields.has_personal_name =
@@ -264,6 +266,7 @@ impl<'v, 'r> PersonFields<'v, 'r> {
                 },
             };
             fields.listed_ids.extend(ids_in_cell(id));
+            fields.listed_ids.extend(id_without_qualifier(id));
             // A copy that is tokenized again would give an erased person a new id.
             let is_token = version == KeyVersion::Two && id.starts_with("TKN-") && id.parse::<PersonToken>().is_ok();
             if is_token
@@ -314,23 +317,26 @@ impl<'v, 'r> PersonFields<'v, 'r> {
             fields.unreadable = fields.unreadable.or(stand_in.map(|(_, rule)| *rule));
         }
         // The sets of earlier releases keep the role's token, and need the keys for both ids.
-        let has_own_person = (has_own_identity && fields.has_name || has_own_name_part) && !fields.own_ids.is_empty();
+        let is_own_row = has_own_birthday && fields.has_name || has_own_name_part;
+        let may_be_own_row = (is_own_row || has_own_name) && !fields.own_ids.is_empty();
         for &(position, name) in roles
             .iter()
             .rev()
-            .filter(|_| has_own_person && version == KeyVersion::Two)
+            .filter(|_| may_be_own_row && version == KeyVersion::Two)
         {
             let (id, rule) = fields.named_ids.remove(position);
             fields.inner_ids.push((id, rule));
             // A member's id may be the person's in a claim, or the number of their insurance in their own row.
-            fields.renamed_id = fields.renamed_id.or((!is_id_of_user(name)).then_some((name, id)));
+            // Beside a plain name, which things have too, so may a user's.
+            let is_rival = !(is_own_row && is_id_of_user(name));
+            fields.renamed_id = fields.renamed_id.or(is_rival.then_some((name, id)));
         }
-        // A row with a birthday or a surname may be a person's own or a claim, so it needs the keys for both ids.
-        if (has_own_identity || has_own_name_part) && !roles.is_empty() {
+        // A row with a birthday or a name may be a person's own or a claim, so it needs the keys for both ids.
+        if (has_own_birthday || has_own_name) && !roles.is_empty() {
             fields.listed_ids.extend(fields.own_ids.first().map(|(id, _)| *id));
         }
         match id_of_subject {
-            Some((_, id)) if has_own_identity || version == KeyVersion::One => fields.listed_ids.push(id),
+            Some((_, id)) if has_own_birthday || version == KeyVersion::One => fields.listed_ids.push(id),
             column => fields.renamed_id = fields.renamed_id.or(column),
         }
         // Beside the record's `id`, a `uuid` may be that of its person.

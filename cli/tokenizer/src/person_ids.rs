@@ -391,6 +391,23 @@ fn id_in_literal(text: &str) -> Option<&str> {
         .filter(|id| !id.is_empty())
 }
 
+/// Returns the `7` of HL7's `7^^^HOSP^MR`, or of `No. 7`. That is no spelling of the whole, because another authority can have
+/// given the same number to somebody else. But the record needs its key too.
+pub(crate) fn id_without_qualifier(text: &str) -> Option<&str> {
+    const LABELS: [&str; 6] = ["id", "mrn", "no", "nr", "number", "patient"];
+    if let Some((id, _)) = text.split_once('^') {
+        return Some(id);
+    }
+    let (label, id) = text.rsplit_once([' ', ':', '#'])?;
+    let mut words = label
+        .split([' ', ':', '#', '.'])
+        .filter(|word| !word.is_empty())
+        .peekable();
+    let is_label =
+        words.peek().is_some() && words.all(|word| LABELS.iter().any(|label| label.eq_ignore_ascii_case(word)));
+    is_label.then_some(id)
+}
+
 /// Returns the spelling that all spellings of `id` have in common, unless that is `id` itself.
 pub fn usual_spelling(id: &str) -> Option<String> {
     static UUID: LazyLock<Regex> = LazyLock::new(|| {
@@ -408,7 +425,7 @@ pub fn usual_spelling(id: &str) -> Option<String> {
     };
     let id = id_in_own_link(id)
         .or_else(|| Some(split_longer_link(id).filter(|(start, _)| !has_id_of_person(start))?.1))
-        .or_else(|| id_in_spreadsheet(id))
+        .or_else(|| id_in_spreadsheet(id).map(|id| id_in_literal(id).unwrap_or(id)))
         .or_else(|| id_in_constructor(id))
         .or_else(|| id_in_literal(id))
         .unwrap_or(id);
@@ -492,6 +509,8 @@ mod tests {
             ("'00123", Some("123")),
             ("#007", Some("7")),
             ("+7", Some("7")),
+            ("'+7", Some("7")),
+            ("=\"#7\"", Some("7")),
             ("123.00", Some("123")),
             ("1001.0000000000", Some("1001")),
             ("1001,0", Some("1001")),

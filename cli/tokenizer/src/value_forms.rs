@@ -55,13 +55,11 @@ pub(crate) fn other_forms(class: ValueClass, value: &str) -> Vec<String> {
     forms
 }
 
-/// Returns the long number in `MRN-00778899` or `Patient/44556677`, which a note can have on its own.
+/// Returns the long number in `PT-00778899`, `MRN 00778899` or `Patient/44556677`, which a note can have on its own.
 fn without_label(id: &str) -> Option<&str> {
     const DIGITS_MIN: usize = 7;
-    let (label, digits) = id.split_once(['-', '/'])?;
-    let is_label = ["mr", "mrn", "patient"]
-        .iter()
-        .any(|word| label.eq_ignore_ascii_case(word));
+    let (label, digits) = id.split_at(id.find(|sign: char| sign.is_ascii_digit())?);
+    let is_label = label.starts_with(char::is_alphabetic);
     (is_label && digits.len() >= DIGITS_MIN && digits.bytes().all(|byte| byte.is_ascii_digit())).then_some(digits)
 }
 

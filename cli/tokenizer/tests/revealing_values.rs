@@ -196,6 +196,8 @@ fn a_result_before_a_month_does_not_become_a_day() {
         ("HbA1c 7,9", "HbA1c 7,9 [removed]"),
         ("EF of 25", "EF of [removed]"),
         ("raised to 20", "raised to [removed]"),
+        ("raised by 20", "raised by [removed]"),
+        ("cut from 20", "cut from [removed]"),
         ("as of 25", "as of 201"),
         ("seen, 9", "seen, 201"),
     ] {

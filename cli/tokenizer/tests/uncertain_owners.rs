@@ -67,3 +67,52 @@ fn a_rule_for_any_value_shows_no_part_of_a_name_or_an_address() {
     let shown = Run::new("id=person keep; value=keep; code=keep").json(&record);
     assert_eq!(shown, json!({"id": 7, "address": {"country": {"code": "GB"}}}));
 }
+
+#[test]
+fn a_row_with_a_plain_name_is_not_taken_for_its_users() {
+    let table = "id,name,user.id,code\n7,Ann Jones,31,B20\n";
+    for version in [KeyVersion::One, KeyVersion::Two] {
+        let mut run = Run::with_keys(rules("id=person; name=name; code=keep"), true, version);
+        run.release("31");
+        assert_eq!(run.hide(table), "id,name,user.id,code\n");
+    }
+    let rules = rules("id=person; name=name; code=keep; user.id=id");
+    let mut run = Run::with_keys(rules, true, KeyVersion::Two);
+    run.release("7");
+    assert_eq!(blank(&run.hide(table)), "id,name,user.id,code\n_,_,_,B20\n");
+}
+
+#[test]
+fn an_id_with_a_label_or_an_authority_needs_the_key_of_the_bare_one() {
+    for id in ["7^^^HOSP^MR", "No. 7", "MRN:7", "ID #7"] {
+        let mut run = Run::with_keys(rules("mrn=person; code=keep"), true, KeyVersion::Two);
+        run.release(id);
+        let table = format!("mrn,code\n{id},B20\n");
+        run.release(&symbolon_tokenizer::usual_spelling(id).unwrap_or_default());
+        assert_eq!(run.hide(&table), "mrn,code\n", "{id}");
+        run.release("7");
+        assert_eq!(blank(&run.hide(&table)), "mrn,code\n_,B20\n", "{id}");
+    }
+}
+
+#[test]
+fn the_values_beside_the_identifiers_of_an_erased_person_are_left_out() {
+    for record in [
+        json!({"identifiers": [{"mrn": 7}], "status": "HIV positive"}),
+        json!({"ids": [{"mrn": 7}, {"mrn": 8}], "code": "HIV positive"}),
+    ] {
+        let mut run = Run::with_keys(rules("mrn=person; code=keep; status=keep"), true, KeyVersion::Two);
+        run.release("8");
+        let shown = run.hide(&json!([record]).to_string());
+        assert!(!shown.contains("HIV"), "{shown}");
+    }
+}
+
+#[test]
+fn a_note_loses_the_digits_of_a_record_number_with_any_prefix() {
+    for number in ["PT-00778899", "MRN00778899", "MRN 00778899", "H00778899"] {
+        let record = json!({"id": 1, "name": "Ann Lee", "mrn": number, "note": "file 00778899"});
+        let shown = Run::new("id=person; name=name; mrn=id; note=text").json(&record);
+        assert_eq!(blank(shown["note"].as_str().unwrap()), "file _", "{number}");
+    }
+}
