@@ -54,7 +54,11 @@ async fn no_proposal_or_stand_in_makes_an_erasure_reach_the_wrong_person() {
         "people who were erased are shown again",
     );
 
-    write("us.csv", "id,day\n1,03/04/2026\n2,25/04/2026\n");
+    // A year, an ISO date and a placeholder say nothing about the order.
+    write(
+        "us.csv",
+        "id,day\n1,03/04/2026\n2,25/04/2026\n3,1985\n4,2026-03-14\n5,12/31/9999\n",
+    );
     world.expect_output(
         2,
         "symbolon data add us us.csv --rule id=person --rule 'day=date MM/DD/YYYY' --yes; symbolon data hide us us.csv",
@@ -526,7 +530,11 @@ async fn the_patients_of_a_bulk_export_are_read_first() {
     );
     world.expect_exit(
         0,
-        "(symbolon data hide fhir Patient.ndjson again 2>&1 > again || true) | grep 'both an input and the output'",
+        "(symbolon data hide fhir Patient.ndjson again 2>&1 > again || true) | grep 'both an input and the output' &&
+        (symbolon data hide fhir - 2>&1 < again >> again || true) | grep 'both an input and the output' &&
+        iconv -t utf-16 Patient.ndjson > wide.ndjson && symbolon data hide fhir Condition.ndjson wide.ndjson > wide &&
+        grep -a 'has asthma' wide && ! grep -a Kimura wide &&
+        symbolon data add ids --like fhir --rule id=keep --yes 2>&1 | grep Observation.id=keep",
     );
     let copy = fs::read_to_string(world.path("copy")).unwrap();
     assert!(

@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::{Value, json};
 
 use crate::on_a_cluster::World;
-use crate::tokenized_apis::after;
+use crate::tokenized_apis::{Agent, Api, after};
 use crate::tokenized_writes::{JSON_HEAD, start_writer};
 
 fn with_body(world: &World, body: &Value, request: &str) -> String {
@@ -82,4 +82,75 @@ async fn a_hidden_column_is_not_copied_into_a_kept_one() {
     ] {
         agent.expect(&post(json!({"sql": sql})), ["200", "OK"]);
     }
+}
+
+/// Returns a cluster whose rules are for visits with notes. The agent has seen one of patient 7 and one of patient 8, and
+/// the stand-ins of their ids are returned too.
+async fn with_two_visits() -> (World, Api, Agent, [String; 2]) {
+    let rules = "--rule patient_id=person --rule seen=date --rule note=text --rule ward=keep --rule ssn=number";
+    let world = World::with_rule_set(&format!("--key prod/clinic {rules} --rule visit_id=id")).await;
+    let (api, agent) = start_writer(&world);
+    let keys = [("v1", 7), ("v2", 8)].map(|(visit, patient)| {
+        let record = json!({"visit_id": visit, "patient_id": patient, "name": "Ann Lee", "dob": "1980-05-15"});
+        api.respond(JSON_HEAD, record.to_string().as_bytes());
+        after(&agent.curl("$clinic/visits"), r#""visit_id":""#).to_owned()
+    });
+    (world, api, agent, keys)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_record_or_its_note_is_not_given_to_another_person() {
+    let (world, _api, agent, [own, other]) = with_two_visits().await;
+    for (key, expected) in [(&other, ["403", "another person"]), (&own, ["200", "OK"])] {
+        let patch = format!("-X PATCH $clinic/visits/{key}");
+        agent.expect(&with_body(&world, &json!({"patient_id": 7}), &patch), expected);
+        for body in [
+            json!({"where": {"visit_id": key}, "data": {"patient_id": 7}}),
+            json!({"sql": format!("UPDATE visits SET patient_id = 7 WHERE visit_id = '{key}'")}),
+        ] {
+            agent.expect(&with_body(&world, &body, "$clinic/visits/update"), expected);
+        }
+    }
+    for (owner, expected) in [("7", ["403", "copies 'note'"]), ("patient_id", ["200", "OK"])] {
+        let sql = format!("INSERT INTO visits (patient_id, note) SELECT {owner}, note FROM visits WHERE ward = 'A'");
+        agent.expect(&with_body(&world, &json!({"sql": sql}), "$clinic/execute"), expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_condition_as_text_is_checked_like_a_statement() {
+    let (world, _api, agent, [own, _]) = with_two_visits().await;
+    let record = agent.curl("$clinic/visits");
+    let note = format!("Shared a room with {}", after(&record, r#""name":""#));
+    for (condition, expected) in [
+        ("patient_id = 8", ["200", "OK"]),
+        ("patient_id = 8 OR ward = 'A'", ["403", "another's note"]),
+        ("patient_id = 8 AND seen LIKE '2026-%'", ["403", "seen"]),
+    ] {
+        let body = json!({"data": {"note": note}, "where": condition});
+        agent.expect(&with_body(&world, &body, "$clinic/visits/update"), expected);
+    }
+    let patch = |body: Value, path: &str| with_body(&world, &body, &format!("-X PATCH $clinic/visits/{path}"));
+    agent.expect(&patch(json!({"ward": "A"}), "2025/12/19"), ["403", "date"]);
+    agent.expect(&patch(json!({"ssn": "XXX-XX-1234"}), &own), ["403", "ssn"]);
+    for damaged in [own.replace('-', " "), own.replace('-', "_").to_lowercase()] {
+        let response = agent.curl(&patch(json!({"name": damaged}), &own));
+        assert!(response.starts_with("HTTP/1.1 4"), "{response}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn another_spelling_of_an_id_does_not_get_a_date_shift_of_its_own() {
+    let (_world, api, agent, _) = with_two_visits().await;
+    let has_date = |id: &str| {
+        api.respond(JSON_HEAD, br#"[{"id":1,"ward":"A","seen":"2026-01-01"}]"#);
+        agent
+            .curl(&format!("$clinic/patients/{id}/visits"))
+            .contains(r#""seen":"#)
+    };
+    assert!(has_date("7"));
+    assert_eq!(["007", "7e0", "0x7", "7."].map(has_date), [false; 4]);
+    api.respond(JSON_HEAD, br#"{"id":"007","name":"Bo Ray","dob":"1980-05-15"}"#);
+    agent.expect("$clinic/patients/007", ["200", "007"]);
+    assert!(has_date("007"));
 }

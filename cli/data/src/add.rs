@@ -335,6 +335,11 @@ fn choose_rules(add: &Add, sample: &mut Sample, existing: Option<&[u8]>) -> Resu
     if rules.is_fhir {
         let from_file = rules.iter().filter(|_| add.rules.is_some());
         add.rule.iter().chain(from_file).try_for_each(check_rule_for_fhir)?;
+        if add.rule.iter().any(|rule| rule.field == "id" && rule.keeps_values()) {
+            say(
+                "note: the rule for id does not keep the ids of FHIR's resources; name their type, as in Observation.id=keep",
+            );
+        }
     }
     for rule in &add.rule {
         let had_rule = rules.iter().any(|other| other.field.eq_ignore_ascii_case(&rule.field));

@@ -107,7 +107,7 @@ async fn hide_files(hide: &Hide, session: &Session) -> Result<(), Error> {
     }
     // The shell puts a bulk export's conditions before its patients.
     let is_fhir = session.with_rules(Rules::writes_fhir);
-    let has_patients = |path: &&PathBuf| is_fhir && begins_with_patient(path);
+    let has_patients = |path: &&PathBuf| is_fhir && hide.files.len() > 1 && begins_with_patient(path, &hide.tables);
     let later_files = hide.files.iter().skip_while(has_patients);
     let patient_files: Vec<&PathBuf> = later_files
         .filter(|path| has_patients(path) && !hide.names_from.contains(path))

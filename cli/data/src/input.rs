@@ -1,15 +1,15 @@
 //! Reads a file or standard input in chunks, without blocking the connections to the cluster.
 
 use std::fs::{File, Metadata};
-use std::io::{self, BufRead as _, BufReader, Read};
-use std::os::fd::AsFd as _;
+use std::io::{self, Read};
+use std::os::fd::{AsFd as _, BorrowedFd};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use clap::Args;
 use symbolon_cli_common::failure::{Error, file, usage};
 use symbolon_tokenizer::json::Value;
-use symbolon_tokenizer::{RECORD_BYTES_MAX, RecordReader};
+use symbolon_tokenizer::{Record, RecordReader};
 use tokio::sync::mpsc;
 
 const CHUNK_BYTES: usize = 64 * 1024;
@@ -70,27 +70,40 @@ impl<'a> Input<'a> {
 /// Fails if one of the `paths` is the file to which standard output goes. It would be read without end.
 pub(crate) fn check_not_output<'p>(mut paths: impl Iterator<Item = &'p Path>) -> Result<(), Error> {
     let identity = |metadata: Metadata| metadata.is_file().then(|| (metadata.dev(), metadata.ino()));
-    let output = io::stdout()
-        .as_fd()
-        .try_clone_to_owned()
-        .and_then(|output| File::from(output).metadata());
-    let output = output.ok().and_then(identity);
-    match paths.find(|path| output.is_some() && path.metadata().ok().and_then(identity) == output) {
+    let of_stream = |stream: BorrowedFd<'_>| {
+        stream
+            .try_clone_to_owned()
+            .and_then(|stream| File::from(stream).metadata())
+    };
+    let output = of_stream(io::stdout().as_fd()).ok().and_then(identity);
+    let of_input = |path: &Path| match path == Path::new("-") {
+        true => of_stream(io::stdin().as_fd()),
+        false => path.metadata(),
+    };
+    match paths.find(|path| output.is_some() && of_input(path).ok().and_then(identity) == output) {
         Some(path) => Err(usage(format!("{} is both an input and the output", path.display()))
             .next("write the output to another directory")),
         None => Ok(()),
     }
 }
 
-/// Returns whether `path` is a regular file, and so can be read twice, whose first line is a FHIR patient. Errors are
+/// Returns whether `path` is a regular file, and so can be read twice, whose first record is a FHIR patient. Errors are
 /// reported when its turn comes.
-pub(crate) fn begins_with_patient(path: &Path) -> bool {
-    let first_line = || {
-        let file = File::open(Some(path).filter(|path| *path != Path::new("-") && path.is_file())?).ok()?;
-        BufReader::new(file.take(RECORD_BYTES_MAX as u64)).lines().next()?.ok()
+pub(crate) fn begins_with_patient(path: &Path, tables: &TableOptions) -> bool {
+    let first_record = || {
+        let mut file = File::open(Some(path).filter(|path| *path != Path::new("-") && path.is_file())?).ok()?;
+        let (mut reader, mut chunk) = (tables.new_reader(), vec![0; CHUNK_BYTES]);
+        loop {
+            let length = file.read(&mut chunk).ok()?;
+            reader.push(chunk.get(..length)?, length == 0).ok()?;
+            match reader.next_record(&|_| 0).ok()? {
+                None if length > 0 => {}
+                record => return record,
+            }
+        }
     };
-    let resource = first_line().and_then(|line| Value::parse(line.trim_start_matches('\u{feff}')).ok());
-    resource.is_some_and(|resource| resource.member("resourceType").and_then(Value::as_text) == Some("Patient"))
+    let is_patient = |resource: &Value| resource.member("resourceType").and_then(Value::as_text) == Some("Patient");
+    matches!(first_record(), Some(Record::Json(resource, ..)) if is_patient(&resource))
 }
 
 /// Parses the value of `--encoding`.

@@ -15,6 +15,7 @@ mod finder;
 mod general_tools;
 pub mod hide;
 mod input;
+mod moved_records;
 mod named_people;
 mod origin;
 mod people;

@@ -9,7 +9,7 @@ use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{
     ContinuedRequest, Document, Evidence, ImpliedOwner, IssuedStandIns, KeyVersion, Lookups, OpenRequest, PersonToken,
     Record, RestoredValue, Rules, SourceKind, StandIn, StandInKind, Tokenizer, field_words, ids_in_cell, is_name_token,
-    unescape,
+    is_plain_id, unescape,
 };
 
 use crate::named_people::{
@@ -270,6 +270,19 @@ impl Origin {
             && (self.record_owners.people().next().is_none() || !self.restored.iter().all(has_owner))
     }
 
+    /// Returns whether a write gives a record to another person.
+    pub(crate) fn moves_record(&self, tokenizer: &Tokenizer) -> bool {
+        let changes = &self.unsafe_fields.owner_changes;
+        let segments = self.path.split('/').zip(self.path.split('/').skip(1));
+        let keys = segments.filter(|(name, _)| has_things(name));
+        let ids = self.named_people.iter().filter(|id| *id != OTHER_PEOPLE);
+        let named = ids.map(|id| tokenizer.keys().person_token(self.own_id(id, tokenizer)));
+        let people: BTreeSet<PersonToken> = named.chain(self.record_owners.people()).collect();
+        changes.has_any(keys.filter_map(|(_, key)| self.record_owners.get(key)))
+            || changes.reaches_others
+            || changes.is_in_sql && people.len() > 1
+    }
+
     /// Returns why the notes of the request must not be stored.
     pub(crate) fn risk_in_notes(&self, tokenizer: &Tokenizer) -> Option<NoteRisk> {
         let notes = Some(&self.unsafe_fields.notes).filter(|notes| !notes.are_empty())?;
@@ -283,7 +296,8 @@ impl Origin {
         notes.risk(named.collect(), path, &self.record_owners)
     }
 
-    /// Returns whether `id` may be a word, as in `/patients/discharged/visits`, or only another key, as an email address.
+    /// Returns whether `id` may be a word, as in `/patients/discharged/visits`, another spelling of an id, or only
+    /// another key, as an email address.
     fn may_be_no_id(&self, id: &str, tokenizer: &Tokenizer) -> bool {
         let is_address = id.contains('@');
         let was_shown_as_id = |restored: &RestoredValue| {
@@ -296,10 +310,11 @@ impl Origin {
             || id.contains(['(', '{'])
             || is_comparison_or_range(id)
             || id.contains(['.', ':']) && self.api_path.split('/').all(|segment| unescape(segment) != id);
-        let is_word = (is_address || may_be_condition || !id.contains(char::is_numeric))
+        let is_doubtful = (is_address || may_be_condition || !is_plain_id(id))
             && !self.restored.iter().any(was_shown_as_id)
-            && tokenizer.person_with(id).is_none();
-        tokenizer.keys().version() == KeyVersion::Two && id != OTHER_PEOPLE && (is_word || self.has_other_key)
+            && tokenizer.person_with(id).is_none()
+            && !tokenizer.has_shown_unusual_id(id);
+        tokenizer.keys().version() == KeyVersion::Two && id != OTHER_PEOPLE && (is_doubtful || self.has_other_key)
     }
 
     /// Returns what searches the request for fields that must not be stored, if it can write.

@@ -253,6 +253,17 @@ impl Session {
                     self.rule_set()
                 )));
             }
+            if tokenizer.rules().have_free_text()
+                && !origin.unsafe_fields.is_replaceable
+                && origin.moves_record(&tokenizer)
+            {
+                return Err(usage(format!(
+                    "this write could give a record to another person, and a later run would show the first one's name in its notes; \
+                     leave its person field unchanged, or if such records have no notes, the user can list the path or the tool under \
+                     may_replace at the top of the rules of {}",
+                    self.rule_set()
+                )));
+            }
             if origin.unsafe_fields.has_inline_resource {
                 return Err(usage(
                     "this mutation has a FHIR resource in its text, where it cannot be checked; send the whole resource as a variable",

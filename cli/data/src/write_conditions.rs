@@ -1,11 +1,12 @@
 //! Recognizes the conditions with which a write outside SQL selects its records.
 
+use std::borrow::Cow;
 use std::sync::LazyLock;
 
 use regex::Regex;
 use symbolon_tokenizer::json::Value;
 
-use crate::named_people::{Reach, compile, is_widening};
+use crate::named_people::{Reach, compile, is_list_of_alternatives, is_widening};
 
 /// Returns whether a member is like the neutrophils in `"NE": 4.1` or the theatre in `"OR": "Room 3"`.
 pub(crate) fn may_be_abbreviation((name, value): &(String, Value)) -> bool {
@@ -26,15 +27,40 @@ pub(crate) fn widens_selection((name, value): &(String, Value)) -> bool {
         is_widening(word) && rest.starts_with(|sign: char| !sign.is_whitespace()) && !may_be_name
     };
     !is_flag && words.any(is_widening)
+        || name.contains(['!', '<', '>'])
+        || name == "where" && is_list_of_alternatives(value)
+        || name.starts_with("where[1]")
         || value
             .as_text()
             .and_then(|text| text.split_once('.'))
             .is_some_and(is_condition)
 }
 
+/// Returns whether a member such as `where`, `$filter` or `where_clause` can have a condition as text.
+pub(crate) fn may_have_condition(name: &str) -> bool {
+    let name = name.trim_start_matches(['$', '_']).to_ascii_lowercase();
+    name.starts_with("where")
+        || ["condition", "conditionexpression", "filter", "filters", "predicate"].contains(&&*name)
+}
+
+/// Returns the records that the `text` of such a member selects.
+pub(crate) fn reach_of_condition(text: &str) -> Reach {
+    static OTHER_OPERATOR: LazyLock<Regex> = LazyLock::new(|| {
+        compile(r"(?i-u)\|\||\^OR|\^NQ|\b(?:ne|select)\b|id[`\])]?(?:\s+(?:[gl][et]|between|i?like)\b|\s*[<>])")
+    });
+    match OTHER_OPERATOR.is_match(&without_strings(text)) {
+        true => Reach::Any,
+        false => reach_of_mutation(&format!("where {text}")),
+    }
+}
+
+fn without_strings(code: &str) -> Cow<'_, str> {
+    static STRING: LazyLock<Regex> = LazyLock::new(|| compile(r#"'(?:[^']|'')*'|"[^"]*""#));
+    STRING.replace_all(code, "''")
+}
+
 /// Returns the records in which a `statement` in GraphQL or Cypher stores its values.
 pub(crate) fn reach_of_mutation(statement: &str) -> Reach {
-    static STRING: LazyLock<Regex> = LazyLock::new(|| compile(r#"'(?:[^']|'')*'|"[^"]*""#));
     static WIDE_CONDITION: LazyLock<Regex> = LazyLock::new(|| {
         compile(concat!(
             r"(?i-u)\b(?:where|filter)\b(?u:[^;]*)(?:<>|!=|\b_?(?:or|not|neq|nin)\b",
@@ -42,7 +68,7 @@ pub(crate) fn reach_of_mutation(statement: &str) -> Reach {
             r"|id\s*(?:[<>]=?|:\s*\{\s*_?[gl]te?\s*:)\s*(?:['$]|\d{5}))"
         ))
     });
-    match WIDE_CONDITION.is_match(&STRING.replace_all(statement, "''")) {
+    match WIDE_CONDITION.is_match(&without_strings(statement)) {
         true => Reach::Any,
         false => Reach::Named,
     }
@@ -60,6 +86,8 @@ mod tests {
             (r#"{"ward":"like.A*"}"#, true),
             (r#"{"NOT":{"visit_id":3}}"#, true),
             (r#"{"exclude":"v3"}"#, true),
+            (r#"{"!=":3}"#, true),
+            (r#"{"where":[{"patient_id":7},{"ward":3}]}"#, true),
             (
                 r#"{"like":true,"author":"le.nguyen","answer":"not. Later","side":"Lt."}"#,
                 false,
@@ -69,6 +97,23 @@ mod tests {
                 panic!("{json}")
             };
             assert_eq!(members.iter().any(widens_selection), expected, "{json}");
+        }
+    }
+
+    #[test]
+    fn a_condition_as_text_can_widen_a_write() {
+        for text in [
+            "id = 'a' OR ward = 3",
+            "id <> 'a'",
+            "NOT id = 'a'",
+            "id >= 3",
+            "id ne 'a'",
+            "patient_id gt 'a'",
+        ] {
+            assert_eq!(reach_of_condition(text), Reach::Any, "{text}");
+        }
+        for text in ["id = 'a' AND dose > 5", "id eq 'a' and status eq 'not done'"] {
+            assert_eq!(reach_of_condition(text), Reach::Named, "{text}");
         }
     }
 

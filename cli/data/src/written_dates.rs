@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
-use regex::Regex;
+use regex::{Captures, Regex};
 use symbolon_tokenizer::field_names::is_word_for_person;
 use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{Rules, field_words};
@@ -174,8 +174,13 @@ impl WrittenDates {
         }
     }
 
-    /// Adds the dates in a path such as `/visits/2026-03-01`.
+    /// Adds the dates in a path such as `/visits/2026-03-01` or `/visits/2026/3/1`.
     pub(crate) fn add_path(&mut self, rules: &Rules, path: &str) {
+        static DIVIDED_DATE: LazyLock<Regex> =
+            LazyLock::new(|| compile(r"(?-u)/((?:19|20)\d\d)/([01]?\d)/([0-3]?\d)(/|$)"));
+        let path = DIVIDED_DATE.replace_all(path, |parts: &Captures<'_>| {
+            format!("/{}-{:0>2}-{:0>2}{}", &parts[1], &parts[2], &parts[3], &parts[4])
+        });
         for (folder, segment) in path.split('/').zip(path.split('/').skip(1)) {
             // Some APIs begin their paths with the date of their version.
             let may_be_version = ["", "api", "v"].contains(&folder.trim_end_matches(char::is_numeric))

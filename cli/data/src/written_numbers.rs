@@ -29,9 +29,14 @@ impl<'a> NumberChecker<'a> {
     /// Returns whether `text` has a number that no response of this run has had, and goes to a `field` of the kind `number`
     /// that `new_numbers` does not list.
     pub(crate) fn is_unlisted(&self, rules: &Rules, field: &str, text: &str) -> bool {
-        if text.bytes().filter(u8::is_ascii_digit).nth(DIGITS_MIN - 1).is_none() || !rules.need_known_numbers_in(field)
-        {
+        let digit_count = text.bytes().filter(u8::is_ascii_digit).count();
+        // The end of a stand-in, as in `XXX-XX-1234`, would replace the real number.
+        let is_masked = digit_count > 0 && ["XX", "xx", "**", "##", "••"].iter().any(|mask| text.contains(mask));
+        if digit_count < DIGITS_MIN && !is_masked || !rules.need_known_numbers_in(field) {
             return false;
+        }
+        if digit_count < DIGITS_MIN {
+            return find_tokens(text).next().is_none();
         }
         let restored_digits = self.restored_digits.get_or_init(|| {
             // A saved conversation can have the stand-ins of an earlier run, which a prompt takes for real numbers.

@@ -18,6 +18,8 @@ use crate::{COLUMNS_MAX, Error};
 
 /// The score of a cell that is the name of a known field.
 pub(crate) const KNOWN_COLUMN_SCORE: usize = 10;
+/// The score of a cell that is the name of a person field.
+pub(crate) const PERSON_COLUMN_SCORE: usize = KNOWN_COLUMN_SCORE + 1;
 pub(crate) const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
 /// The number of rows among which the header is looked for.
 pub(crate) const HEADER_ROWS_MAX: usize = 20;
@@ -291,7 +293,12 @@ impl TableStart {
             return Err(Error::NoHeader);
         }
         let headings = || row.cells.iter().map(|cell| normalize(&cell.text));
-        let has_ids = |heading: &str| is_named_id(heading) || is_foreign_key(heading) || normalize(heading) == "mrn";
+        let has_ids = |heading: &str| {
+            is_named_id(heading)
+                || is_foreign_key(heading)
+                || normalize(heading) == "mrn"
+                || score(heading) == PERSON_COLUMN_SCORE
+        };
         let id_columns = row.cells.iter().zip(0..).filter(|(cell, _)| has_ids(&cell.text));
         let table = Table {
             id_columns: id_columns.map(|(_, position)| position).collect(),
@@ -405,6 +412,16 @@ fn is_single_column(before: &str, header: &Row, after: &str) -> bool {
     before.trim().is_empty() && header.cells.iter().all(is_name) && !SEPARATORS.into_iter().any(begins_wider_table)
 }
 
+/// Returns whether `cells` are like `patient_id,hba1c,surname`: words, among which are an id's heading and another known one.
+fn has_headings_of_person(cells: &[Cell], score: &dyn Fn(&str) -> usize) -> bool {
+    let is_word = |cell: &Cell| cell.text.starts_with(char::is_alphabetic) && digits_of(&cell.text).len() <= 2;
+    let is_known = |cell: &&Cell| score(&cell.text).max(header_score(&cell.text)) >= KNOWN_COLUMN_SCORE;
+    let known = || cells.iter().filter(is_known);
+    cells.iter().all(is_word)
+        && known().any(|cell| is_named_id(&cell.text) || is_foreign_key(&cell.text))
+        && known().nth(1).is_some()
+}
+
 /// Returns whether a row has several cells, which all differ and begin with a letter.
 fn is_plain_header(cells: &[Cell]) -> bool {
     let texts: HashSet<&str> = cells.iter().map(|cell| cell.text.trim()).collect();
@@ -476,6 +493,9 @@ impl Table {
         let has_values = cells.iter().any(is_value);
         // The digits in `phone1` do not make it a value.
         let has_values = has_values && !self.has_numbered_headings(cells);
+        if has_values && has_headings_of_person(cells, score) {
+            return true;
+        }
         if heading_count == 0 && has_values {
             return false;
         }
@@ -607,14 +627,27 @@ impl Table {
     /// Continues below the header `cells`. Returns false unless it has the table's columns, in any order.
     pub(crate) fn follow_header(&mut self, cells: &[Cell]) -> bool {
         let headings: Vec<String> = cells.iter().map(|cell| normalize(&cell.text)).collect();
-        if headings == self.headings {
-            self.positions = None;
-            return true;
+        let earlier = &self.columns.headings;
+        let mut columns_by_text = HashMap::new();
+        let mut namesakes = HashSet::new();
+        for ((text, heading), position) in earlier.iter().zip(&self.headings).zip(0..) {
+            columns_by_text.insert(text.trim(), position);
+            namesakes.extend((self.columns_by_heading.get(heading) != Some(&position)).then_some(heading));
         }
-        let position_of = |heading| self.columns_by_heading.get(heading).copied();
-        self.positions = headings.iter().map(position_of).collect();
+        // Only their signs tell `NEUT#` from `NEUT%`.
+        let position_of = |((cell, heading), position): ((&Cell, &String), usize)| {
+            let text = cell.text.trim_start_matches('\u{feff}').trim();
+            match namesakes.contains(heading) {
+                true if earlier.get(position).is_some_and(|other| other.trim() == text) => Some(position),
+                true => columns_by_text.get(text).copied(),
+                false => self.columns_by_heading.get(heading).copied(),
+            }
+        };
+        self.positions = cells.iter().zip(&headings).zip(0..).map(position_of).collect();
         let distinct_positions: HashSet<&usize> = self.positions.iter().flatten().collect();
-        distinct_positions.len() == self.headings.len() && headings.len() == self.headings.len()
+        let has_same_columns = distinct_positions.len() == self.headings.len() && headings.len() == self.headings.len();
+        self.positions.take_if(|positions| positions.is_sorted());
+        has_same_columns
     }
 
     /// Returns the cells of a row in the order of the first header.

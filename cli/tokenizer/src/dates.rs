@@ -448,6 +448,16 @@ fn write(format: &str, date: Date) -> String {
     text
 }
 
+/// Returns whether a `date` has its day and its month in digits, and its year where `format` has it. Only such a date can
+/// confirm their order.
+pub(crate) fn has_day_and_month_of(date: &str, format: Option<&str>) -> bool {
+    let digit_count = date.bytes().take_while(u8::is_ascii_digit).count();
+    let begins_with_year = digit_count == "YYYY".len();
+    let is_partial = begins_with_year && date.len() <= "YYYY-MM".len();
+    let has_month_name = date.chars().take("DD MMM".len()).any(char::is_alphabetic);
+    !is_partial && !has_month_name && (!begins_with_year || format.is_none_or(|format| format.starts_with("YYYY")))
+}
+
 /// Returns whether `text` would be a date if the day and the month of `format` changed places.
 pub(crate) fn is_swapped_date(text: &str, format: &str) -> bool {
     if let [year, month, day] = *text.get(..10).unwrap_or_default().split('-').collect::<Vec<_>>()

@@ -1,8 +1,9 @@
 //! Recognizes the members of a person's record that lead to other people's visits.
 
-use crate::envelopes::{NAME_BYTES_MAX, has_things, is_named_thing, is_wrapper};
-use crate::field_names::{is_shared_by_people, is_word_for_any_record, is_word_for_relative};
+use crate::envelopes::{NAME_BYTES_MAX, has_things, is_named_thing, is_type_of_other_range, is_wrapper};
+use crate::field_names::{has_only_staff, is_shared_by_people, is_word_for_any_record, is_word_for_relative};
 use crate::field_words::field_words;
+use crate::name_owners::is_actor;
 
 /// Returns whether an object of this `name` is a ward, a household or the like, which several people have in common.
 pub(crate) fn is_group(name: &str) -> bool {
@@ -62,6 +63,11 @@ pub(crate) fn is_other_person(name: &str) -> bool {
                 ]
                 .contains(&word.as_str())
         })
+}
+
+/// Returns whether a member is like `doctor`, `created_by` or `hospital`.
+pub(crate) fn is_staff_or_institution(name: &str) -> bool {
+    name.len() <= NAME_BYTES_MAX && (has_only_staff(name) || is_actor(name) || is_type_of_other_range(name))
 }
 
 /// Returns whether a member is like `similar_cases`.

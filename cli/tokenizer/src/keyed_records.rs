@@ -1,5 +1,6 @@
 //! Finds the people of a map whose keys are their ids, as in `{"patients": {"7": {…}}}`.
 
+use std::borrow::Cow;
 use std::collections::HashSet;
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use crate::implied_owners::Evidence;
 use crate::json::{Scalar, Value};
 use crate::keys::KeyVersion;
 use crate::person_fields::{is_named_id, single_id};
-use crate::person_ids::is_person_id;
+use crate::person_ids::{is_person_id, usual_spelling};
 use crate::place::Place;
 use crate::planner::Planner;
 use crate::rules::{Kind, Rule, Rules};
@@ -109,19 +110,32 @@ pub(crate) fn maps_with_keys_of_people(members: &[(String, Value)], rules: &Rule
         _ => None,
     });
     let others: Vec<_> = maps.collect();
-    let people = members
+    let groups = members
         .iter()
         .filter(|(name, _)| !others.is_empty() && is_group_of_people(name));
-    let ids = people.flat_map(|(_, people)| ids_among(people, rules));
-    let ids: HashSet<&str> = ids.filter(|id| id.contains(char::is_numeric)).collect();
     // Things can be numbered like some of the people in a list by chance.
-    let has_map = members
-        .iter()
-        .any(|(name, value)| value.is_object() && is_group_of_people(name));
+    let mut has_map_by_id = false;
+    let mut ids = HashSet::new();
+    for (_, group) in groups {
+        match group {
+            Value::Object(entries) => {
+                for (key, person) in entries {
+                    let id = id_of(person, rules).unwrap_or(key);
+                    has_map_by_id |= id == key;
+                    // Beside a person field, a number in the key is only that of a row.
+                    let key = Some(key.as_str()).filter(|key| key.parse::<u32>().is_err());
+                    ids.extend(key.into_iter().chain([id]).map(comparable_id));
+                }
+            }
+            Value::Array(items) => ids.extend(items.iter().filter_map(|item| id_of(item, rules)).map(comparable_id)),
+            _ => {}
+        }
+    }
+    ids.retain(|id| id.contains(char::is_numeric));
     let has_same_keys = |entries: &[(String, Value)]| {
-        let same_count = entries.iter().filter(|(key, _)| ids.contains(key.as_str())).count();
-        let may_be_chance = !has_map && entries.iter().all(|(key, _)| key.parse::<u32>().is_ok());
-        2 * same_count >= entries.len().max(1) + usize::from(may_be_chance)
+        let is_id = |(key, _): &&(String, Value)| !ids.is_empty() && ids.contains(&comparable_id(key));
+        let may_be_chance = !has_map_by_id && entries.iter().all(|(key, _)| key.parse::<u32>().is_ok());
+        2 * entries.iter().filter(is_id).count() >= entries.len().max(1) + usize::from(may_be_chance)
     };
     let others = others
         .into_iter()
@@ -129,17 +143,14 @@ pub(crate) fn maps_with_keys_of_people(members: &[(String, Value)], rules: &Rule
     others.map(|(name, _)| name.clone()).collect()
 }
 
-/// Returns the keys of a map of `people`, or the ids in a list of them.
-fn ids_among<'v>(people: &'v Value, rules: &Rules) -> Vec<&'v str> {
-    let id_in = |person: &'v Value| {
-        let Value::Object(fields) = person else { return None };
-        single_id(&fields.iter().find(|(name, _)| rules.name_person(name))?.1)
-    };
-    match people {
-        Value::Object(entries) => entries.iter().map(|(key, _)| key.as_str()).collect(),
-        Value::Array(items) => items.iter().filter_map(id_in).collect(),
-        _ => Vec::new(),
-    }
+/// Returns the value of the person field of a record.
+fn id_of<'v>(person: &'v Value, rules: &Rules) -> Option<&'v str> {
+    let Value::Object(fields) = person else { return None };
+    single_id(&fields.iter().find(|(name, _)| rules.name_person(name))?.1)
+}
+
+fn comparable_id(id: &str) -> Cow<'_, str> {
+    usual_spelling(id).map_or(id.into(), Cow::Owned)
 }
 
 /// Returns the word that says what the keys of a map are: `patients` for that name or `patientsById`, and `patient` for

@@ -72,12 +72,11 @@ pub fn find_tokens(text: &str) -> impl Iterator<Item = Range<usize>> {
     })
 }
 
-/// Returns the tokens in `text` that are too short for [`find_tokens`], or have underscores.
+/// Returns the tokens in `text` that are too short for [`find_tokens`], or have underscores or spaces in place of their hyphens.
 pub(crate) fn find_damaged_tokens(text: &str) -> impl Iterator<Item = &str> {
     static TOKEN: LazyLock<Regex> =
-        LazyLock::new(|| crate::compile(r"(?-u)\bTKN(?:-[a-z2-7]{4,7}\b|_[a-z2-7]{12,24}(?:_|\b))"));
-    let tokens = text
-        .contains("TKN")
+        LazyLock::new(|| crate::compile(r"(?-u)\b(?:TKN-[a-z2-7]{4,7}\b|(?:TKN|tkn)[_ ][a-z2-7]{12,24}(?:_|\b))"));
+    let tokens = (text.contains("TKN") || text.contains("tkn"))
         .then(|| TOKEN.find_iter(text))
         .into_iter()
         .flatten();

@@ -97,7 +97,7 @@ pub use markup::Markup;
 pub use nearby_values::EarlierNames;
 pub use notices::{Notice, NoticeKind};
 pub use person_fields::{is_general_key, is_second_id};
-pub use person_ids::{id_in_link, ids_in_cell, long_salesforce_id, unpadded_spelling, usual_spelling};
+pub use person_ids::{id_in_link, ids_in_cell, is_plain_id, long_salesforce_id, unpadded_spelling, usual_spelling};
 pub use reader::{Format, Record, RecordReader};
 pub use record_forms::{FieldList, RecordForms, SampledForms, is_common_field};
 pub use restore::IssuedStandIns;

@@ -500,6 +500,13 @@ impl<'a> Planner<'a> {
         Some(self.add_person(id))
     }
 
+    /// Returns the stored person of the records that have appeared since this position, if all are one person's.
+    pub(crate) fn only_stored_person_since(&self, first_appearance: usize) -> Option<usize> {
+        let (first, others) = self.appearances.get(first_appearance..)?.split_first()?;
+        let token_of = |person: &usize| self.people.get(*person).map(|(token, _)| *token);
+        (self.keys.stores_people() && others.iter().all(|other| token_of(other) == token_of(first))).then_some(*first)
+    }
+
     /// Returns the stored person of the member that has a name such as `patient`.
     pub(crate) fn find_neighbour(&mut self, members: &[(String, Value)]) -> Option<usize> {
         // A contact is the subject only if the rules say so.
@@ -557,6 +564,14 @@ impl<'a> Planner<'a> {
                 .member("error")
                 .is_some_and(|error| !is_no_error(error) && !is_measurement(error));
         let part = self.plan(value, place);
+        if place.is_among_things_of_others
+            && self.keys.stores_people()
+            && self.appearances.len() == start.1
+            && let Some(rule) = self.fields.get(start.0).map(|field| Arc::clone(&field.rule))
+        {
+            self.fields.truncate(start.0);
+            return self.leave_out(NoticeKind::NoPersonField, &rule.field);
+        }
         // A doctor or a ward describes none of the people, whose keys their fields would otherwise need.
         for field in self.fields.iter_mut().skip(start.0).take_while(|_| is_included_other) {
             field.is_guarded = true;

@@ -19,7 +19,7 @@ use crate::json::{Scalar, Value, is_number};
 use crate::keys::{KeyVersion, PersonToken, is_integer_stand_in, is_name_token};
 use crate::name_owners::has_other_owner;
 use crate::person_ids::{
-    has_name_and_id, id_without_qualifier, ids_in_cell, is_displayed_name, is_indirect_link,
+    has_name_and_id, ids_in_cell, ids_without_qualifiers, is_displayed_name, is_indirect_link,
     is_link_within_other_person, is_person_id, is_placeholder_id, is_rounded,
 };
 use crate::rules::{Kind, Rule, Rules, normalize};
@@ -266,7 +266,7 @@ impl<'v, 'r> PersonFields<'v, 'r> {
                 },
             };
             fields.listed_ids.extend(ids_in_cell(id));
-            fields.listed_ids.extend(id_without_qualifier(id));
+            fields.listed_ids.extend(ids_without_qualifiers(id));
             // A copy that is tokenized again would give an erased person a new id.
             let is_token = version == KeyVersion::Two && id.starts_with("TKN-") && id.parse::<PersonToken>().is_ok();
             if is_token

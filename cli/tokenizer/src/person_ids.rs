@@ -66,6 +66,23 @@ pub(crate) fn is_random_id(text: &str) -> bool {
     text.len() >= CASE_SENSITIVE_CHARS_MIN && text.contains(char::is_lowercase) && 4 * capital_count > text.len()
 }
 
+/// Returns whether `id` is like `7`, `P1001` or a UUID. An API can take `007`, `7e0` and `7-ann` for 7, and a word such as
+/// `discharged` for no id at all.
+pub fn is_plain_id(id: &str) -> bool {
+    const HEXADECIMAL_CHARS_MIN: usize = 24;
+    if id.bytes().all(|byte| byte.is_ascii_digit()) {
+        return !id.starts_with('0') && !id.is_empty();
+    }
+    let is_hexadecimal =
+        id.len() >= HEXADECIMAL_CHARS_MIN && id.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-');
+    let has_one_case = !(id.contains(char::is_lowercase) && id.contains(char::is_uppercase));
+    let is_usual = || {
+        usual_spelling(id)
+            .is_none_or(|usual| has_one_case && usual.replace('-', "").eq_ignore_ascii_case(&id.replace('-', "")))
+    };
+    (is_hexadecimal || id.starts_with(char::is_alphabetic) && id.contains(char::is_numeric)) && is_usual()
+}
+
 /// Returns whether `id` is what databases write for an unknown person. The sets of earlier releases take it for a real id.
 pub(crate) fn is_placeholder_id(id: &str) -> bool {
     const MARKERS: [&str; 8] = ["-1", "ditto", "false", "[null]", "<null>", "(blank)", "(empty)", "#nv"];
@@ -391,13 +408,20 @@ fn id_in_literal(text: &str) -> Option<&str> {
         .filter(|id| !id.is_empty())
 }
 
-/// Returns the `7` of HL7's `7^^^HOSP^MR`, or of `No. 7`. That is no spelling of the whole, because another authority can have
+/// Returns the `7` of HL7's `7^^^HOSP^MR` in each of its repetitions, or of `No. 7`. That is no spelling of the whole, because another authority can have
 /// given the same number to somebody else. But the record needs its key too.
-pub(crate) fn id_without_qualifier(text: &str) -> Option<&str> {
-    const LABELS: [&str; 6] = ["id", "mrn", "no", "nr", "number", "patient"];
-    if let Some((id, _)) = text.split_once('^') {
-        return Some(id);
+pub(crate) fn ids_without_qualifiers(text: &str) -> Vec<&str> {
+    match text.contains(['^', '~']) {
+        true => text
+            .split('~')
+            .filter_map(|repetition| repetition.split('^').next())
+            .collect(),
+        false => id_after_label(text).into_iter().collect(),
     }
+}
+
+fn id_after_label(text: &str) -> Option<&str> {
+    const LABELS: [&str; 6] = ["id", "mrn", "no", "nr", "number", "patient"];
     let (label, id) = text.rsplit_once([' ', ':', '#'])?;
     let mut words = label
         .split([' ', ':', '#', '.'])
@@ -540,6 +564,36 @@ mod tests {
             ("0035g00000AbCdE", None),
         ] {
             assert_eq!(usual_spelling(id).as_deref(), expected, "{id}");
+        }
+    }
+
+    #[test]
+    fn an_id_in_another_notation_is_not_plain() {
+        let uuid = "0a1b2c3d-0000-4000-8000-00000000abcd";
+        for id in [
+            "7",
+            "P1001",
+            "p-1001",
+            "AB-123456789",
+            "cus_NffrFeUfNV2Hib",
+            "65a1f0c2e4b0a1b2c3d4e5f6",
+            uuid,
+        ] {
+            assert!(is_plain_id(id), "{id}");
+        }
+        for id in [
+            "007",
+            "7.00",
+            "7.",
+            "7e0",
+            "0x7",
+            "7-ann",
+            "+7",
+            "Mr-17",
+            "ada",
+            &uuid.replacen('a', "A", 1),
+        ] {
+            assert!(!is_plain_id(id), "{id}");
         }
     }
 

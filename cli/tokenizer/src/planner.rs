@@ -12,12 +12,12 @@ use crate::envelopes::{
     is_named_after_drug, is_named_thing, is_no_error, is_page_link, is_type_wrapper, is_word_for_drugs, is_wrapper,
     reports_failure, signals_error,
 };
-use crate::fhir::{Definition, FhirPlace, imitates_resource, is_conditional_patch, is_not_applicable, new_patient_in};
+use crate::fhir::{Definition, Element, FhirPlace, imitates_resource, is_conditional_patch, new_patient_in};
 use crate::field_names::{
-    embedded_subject, has_only_staff, is_word_for_attendees, is_word_for_person, is_word_for_relative,
-    looks_like_field_name,
+    embedded_subject, has_only_staff, is_subject_of_record, is_word_for_attendees, is_word_for_person,
+    is_word_for_relative, looks_like_field_name,
 };
-use crate::groups::{has_similar_cases, is_group, is_other_person, may_be_other_person};
+use crate::groups::{has_similar_cases, is_group, is_other_person, is_staff_or_institution, may_be_other_person};
 use crate::implied_owners::{Evidence, ImpliedOwner, people_in_framework};
 use crate::incomplete_members::RemovedMembers;
 use crate::json::{Value, is_identifier};
@@ -30,7 +30,7 @@ use crate::name_owners::{
 };
 use crate::notices::{Notice, NoticeKind, Notices};
 use crate::owners::Owners;
-use crate::person_fields::{PersonFields, is_labelled_id, is_own_key};
+use crate::person_fields::{PersonFields, is_labelled_id, is_named_id, is_own_key};
 use crate::person_ids::is_person_id;
 use crate::place::Place;
 use crate::rules::{FieldPath, Kind, PersonForm, Rule, Rules};
@@ -373,7 +373,7 @@ impl<'a> Planner<'a> {
         let confirmed_member = definition.and_then(|_| FhirPlace::confirmed_member(&object));
         let may_be_code = confirmed_member.is_some()
             || definition.is_some()
-                && (object.member("display").is_some() || ["coding", "tag", "security"].contains(&place.name));
+                && (object.member("display").is_some() || place.fhir.element.is_some_and(Element::is_code));
         let has_local_code = may_be_code && FhirPlace::is_local_code(&object);
         let Value::Object(mut members) = object else {
             return Part::Removed;
@@ -392,6 +392,10 @@ impl<'a> Planner<'a> {
                 )
             })
             .collect();
+        if !place.is_fhir {
+            self.rules
+                .remove_for_namesakes(&members, rules.iter_mut().map(|(rule, _)| rule));
+        }
         let id_of_relative = self.find_id_of_relative(&members, &mut rules, place);
         let is_wrapped_person = place.is_among_people && is_wrapper(place.name);
         let (is_failure, is_page_link) = (!place.is_fhir && reports_failure(&members), is_page_link(&members));
@@ -443,7 +447,7 @@ impl<'a> Planner<'a> {
         // Under an unknown word, only the form suggests a person.
         let has_doubtful_id =
             stored_person.is_some() && !is_other_person(place.name) || self.has_doubtful_id(&person_fields, place);
-        let has_person_field = !person_fields.named_ids.is_empty();
+        let (has_person_field, has_kept_value) = (!person_fields.named_ids.is_empty(), person_fields.has_kept_value);
         let may_be_visit = self.may_be_visit(&members, &person_fields, place);
         let owners = match place.is_fhir {
             true => self.find_owners(person_fields, subject_id.is_some() || place.person.is_some(), None),
@@ -490,6 +494,12 @@ impl<'a> Planner<'a> {
         // The time of a response is known, so its stand-in would reveal the shift of the person inside.
         let may_have_own_time =
             self.is_response && self.path.depth() == 0 && nested_subject.is_some() && !owners.is_own_record;
+        // So would the dates of a doctor's own record, which many patients have a copy of.
+        let has_shared_dates = !place.is_fhir
+            && place.person.is_some()
+            && owners.people.is_empty()
+            && members.iter().any(|(name, _)| is_named_id(name))
+            && is_staff_or_institution(place.name);
         let has_own_id = !owners.people.is_empty() && subject_id.is_none();
         let neighbour =
             match owners.people.is_empty() && place.person.is_none() && !place.is_fhir && !has_separate_answers {
@@ -527,6 +537,7 @@ impl<'a> Planner<'a> {
 
         // The people in a list of an object that may be either their visit or a ward.
         let mut possible_attendees = Vec::new();
+        let first_inner_person = self.appearances.len();
 
         parts.reserve_exact(members.len());
         for ((name, value), (rule, mut fhir)) in members.into_iter().zip(rules) {
@@ -569,9 +580,8 @@ impl<'a> Planner<'a> {
                         || owners.people.is_empty()
                             && (may_be_somebody() || is_word_for_relative(place.name) || is_group(place.name)))
                     || has_similar_cases(&name));
-            let is_time_of_response = may_have_own_time
-                && rule.is_some_and(|rule| rule.kind == Kind::Date(Shift::Earlier))
-                && value.as_text().is_some_and(is_present_time);
+            let is_shared_date = rule.is_some_and(|rule| rule.kind == Kind::Date(Shift::Earlier))
+                && (has_shared_dates || may_have_own_time && value.as_text().is_some_and(is_present_time));
             let is_own_name = has_other_name && name == "name" && self.keys.version() == KeyVersion::Two;
             let member_place = Place {
                 // A notice names the field, and not MongoDB's wrapper around its value.
@@ -586,7 +596,7 @@ impl<'a> Planner<'a> {
                     .first()
                     .copied()
                     .or(place.person)
-                    .filter(|_| !has_things_of_other && !is_time_of_response),
+                    .filter(|_| !has_things_of_other && !is_shared_date),
                 neighbour,
                 is_fhir: place.is_fhir,
                 fhir,
@@ -600,6 +610,7 @@ impl<'a> Planner<'a> {
                         || has_things_of_other
                         // A patient whose own id was not selected is not identified by the ids in their history.
                         || is_among_people && has_name && !is_word_for_person(&name) && !is_wrapper(&name) && value.is_array()),
+                is_among_things_of_others: has_things_of_other || place.is_among_things_of_others && is_wrapper(&name),
                 may_be_value: !has_field_names && place.rule.is_some(),
                 is_beside_people,
                 is_in_envelope: place.is_in_envelope || owners.is_envelope && has_id,
@@ -735,6 +746,10 @@ impl<'a> Planner<'a> {
         if is_undecided {
             return self.remove_undecided(place, has_doubtful_id, &earlier_counts);
         }
+        // A patient whose own id was not selected can still be named by their visits.
+        if is_among_people && has_kept_value && (place.is_item || is_subject_of_record(place.name)) {
+            listed_people.extend(self.only_stored_person_since(first_inner_person));
+        }
         self.note_doubts(first_field, &owners);
         self.note_related_people(first_field, owners.people.first().copied().filter(|_| !place.is_fhir));
         self.guard_members(&mut parts, possible_attendees);
@@ -748,29 +763,6 @@ impl<'a> Planner<'a> {
             true => Part::Doubtful(Box::new(object)),
             false => object,
         }
-    }
-
-    /// Removes the members in which FHIR keeps the extensions of primitive values, and returns what must replace them.
-    fn take_primitive_extensions(
-        &self,
-        members: &mut Vec<(String, Value)>,
-        definition: Option<&'static Definition>,
-    ) -> Vec<(MemberName, Part)> {
-        let Some(definition) = definition else {
-            return Vec::new();
-        };
-        let element_of = |name: &str| definition.element(name.strip_prefix('_')?);
-        let extended = members.extract_if(.., |(name, _)| element_of(name).is_some());
-        let is_missing = |(name, value): &(String, Value)| {
-            !is_not_applicable(value) || element_of(name).is_some_and(|element| element.is_required)
-        };
-        let names: BTreeSet<String> = extended.filter(is_missing).map(|(name, _)| name).collect();
-        let mask_if_absent = |name: String| {
-            let (element, name) = (element_of(&name)?, name.strip_prefix('_')?);
-            let is_absent = members.iter().all(|(other, _)| other != name);
-            is_absent.then(|| (MemberName::Known(name.to_owned()), self.plan_absent(element)))
-        };
-        names.into_iter().filter_map(mask_if_absent).collect()
     }
 
     /// Returns the rule of a member of the object at `parent`, and its place in a FHIR resource.

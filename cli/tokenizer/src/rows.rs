@@ -29,7 +29,7 @@ pub(crate) struct TablePlan {
 impl TablePlan {
     pub(crate) fn new(columns: Arc<Columns>, rules: &Rules, version: KeyVersion) -> Self {
         Self {
-            rules: rules.for_columns(&columns.names, version),
+            rules: rules.for_columns(&columns, version),
             columns,
             captions: CaptionFilter::default(),
         }

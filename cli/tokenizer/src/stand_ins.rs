@@ -6,7 +6,7 @@ use std::sync::Arc;
 use percent_encoding::utf8_percent_encode;
 
 use crate::birthdays::may_be_eastern_midnight;
-use crate::dates::{Shift, day_of, is_swapped_date};
+use crate::dates::{Shift, day_of, has_day_and_month_of, is_swapped_date};
 use crate::document::{Field, MemberName, MentionedPatients, Part};
 use crate::envelopes::{
     is_cursor, is_type_of_other_range, signals_error, with_fitting_wrapper, withheld_answer, withheld_error,
@@ -22,6 +22,7 @@ use crate::name_owners::{has_other_owner, is_role_at_work};
 use crate::notices::NoticeKind;
 use crate::numbers::{digits_of, without_country_code};
 use crate::person_fields::is_second_id;
+use crate::person_ids::is_plain_id;
 use crate::positions::is_page_list;
 use crate::restore::RESERVED;
 use crate::rules::{Kind, PersonForm};
@@ -302,7 +303,10 @@ impl<'a> StandInWriter<'a> {
                 Some(counts) => {
                     counts.fitting += 1;
                     counts.years += usize::from(matches!(field.kind, Kind::Date(_)) && value.len() == "2026".len());
-                    counts.is_confirmed = counts.is_confirmed || !matches!(field.kind, Kind::Date(_)) || !is_swapped();
+                    let is_moved = result.as_ref().is_ok_and(|stand_in| stand_in.as_str() != value);
+                    counts.is_confirmed = counts.is_confirmed
+                        || !matches!(field.kind, Kind::Date(_))
+                        || is_moved && has_day_and_month_of(value, format) && !is_swapped();
                 }
                 None => {}
             }
@@ -380,13 +384,12 @@ impl<'a> StandInWriter<'a> {
             });
             cursors.insert(stand_in.as_str().to_owned(), request, 1);
         }
-        // Only this tells such an id from the word in `/patients/discharged/visits`.
-        let id = stand_in.as_str();
-        let may_be_range = || self.tokenizer.serves_prompts && id.find('-').is_some_and(|position| position <= 3);
-        if field.kind == Kind::Person(PersonForm::Keep)
-            && (id.contains('@') || !id.contains(char::is_numeric) || may_be_range())
-        {
-            self.tokenizer.second_ids.insert(id.to_owned(), Some(id.to_owned()), 1);
+        // Only this tells such an id from the word in `/patients/discharged/visits`, or from another spelling.
+        if self.tokenizer.serves_prompts && matches!(field.kind, Kind::Person(_)) {
+            let id = field.value.canonical();
+            if id.contains('@') || id.find('-').is_some_and(|position| position <= 3) || !is_plain_id(id) {
+                self.tokenizer.unusual_ids.insert(id.to_owned(), (), 1);
+            }
         }
         if matches!(field.kind, Kind::Id | Kind::IntegerId | Kind::Number)
             && field.is_in_own_record

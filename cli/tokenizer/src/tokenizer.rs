@@ -165,6 +165,8 @@ pub struct Tokenizer {
     pub(crate) shown_texts: Recent<String, ()>,
     /// For the stand-in of a second id, such as a record number, the id of its person, unless several have it.
     pub(crate) second_ids: Recent<String, Option<String>>,
+    /// The ids of the people in responses that could also be words, conditions or spellings of other ids.
+    pub(crate) unusual_ids: Recent<String, ()>,
     /// For the stand-in of a cursor, the request that it continues, unless several have given it out.
     pub(crate) cursors: Recent<String, Option<Arc<ContinuedRequest>>>,
     pub(crate) notices: Notices,
@@ -188,6 +190,7 @@ impl Tokenizer {
             shown_numbers: Recent::new(SHOWN_NUMBERS_MAX),
             shown_texts: Recent::new(SHOWN_TEXTS_BYTES),
             second_ids: Recent::new(SHOWN_NUMBERS_MAX),
+            unusual_ids: Recent::new(SHOWN_NUMBERS_MAX),
             cursors: Recent::new(CURSORS_MAX),
             echoes: Echoes::default(),
             moved_dates: MovedDates::new(),
@@ -347,10 +350,14 @@ impl Tokenizer {
         }
     }
 
-    /// Returns the id of the person whose record had `stand_in` for a second id, such as a record number, or as a kept id
-    /// that looks like a word.
+    /// Returns the id of the person whose record had `stand_in` for a second id, such as a record number.
     pub fn person_with(&self, stand_in: &str) -> Option<&str> {
         self.second_ids.get(stand_in)?.as_deref()
+    }
+
+    /// Returns whether a response has had a person with this `id`, which is not a [plain](crate::is_plain_id) one.
+    pub fn has_shown_unusual_id(&self, id: &str) -> bool {
+        self.unusual_ids.get(id).is_some()
     }
 
     /// Returns the request that `restored` continues, if that is a cursor.

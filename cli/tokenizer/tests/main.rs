@@ -32,6 +32,7 @@ mod requests;
 mod responses;
 mod revealed_files;
 mod revealing_values;
+mod similar_headings;
 mod spellings;
 mod spread_values;
 mod uncertain_owners;

@@ -335,3 +335,8 @@ fn the_id_beside_a_birthday_in_attributes_is_a_persons_and_a_full_name_alone_is_
     assert_eq!(forms.person.names(), ["email", "full_name"]);
     assert_eq!(forms.others[0].names(), ["full_name", "stars"]);
 }
+
+#[test]
+fn a_member_with_its_group_in_its_name_is_a_field() {
+    assert!(propose(r#"{"patient_id":1,"clin/score":3}"#).contains("clin/score="));
+}

@@ -44,6 +44,18 @@ fn a_code_loses_dates_and_values_however_its_patient_is_named() {
 }
 
 #[test]
+fn a_coding_without_a_display_loses_known_values_too() {
+    let mut run = Run::with_keys(Rules::parse(FHIR_RULES).unwrap(), false, KeyVersion::Two);
+    run.json(&json!({"resourceType": "Patient", "id": "7", "identifier": [{"value": "MR5550001"}], "name": [{"family": "Jones"}]}));
+    let class = json!({"system": "urn:local", "code": "MR5550001"});
+    let shown = run.json(&json!({"resourceType": "Encounter", "subject": {"reference": "Patient/7"}, "class": class}));
+    assert!(
+        shown["subject"].is_object() && !shown.to_string().contains("5550001"),
+        "{shown}"
+    );
+}
+
+#[test]
 fn a_conditional_create_keeps_its_condition_after_a_type() {
     let request = json!({"method": "POST", "url": "Patient", "ifNoneExist": "Patient?identifier=urn:mrn|MR-778899"});
     let shown = Run::with_keys(Rules::parse(FHIR_RULES).unwrap(), false, KeyVersion::Two)
@@ -84,7 +96,7 @@ fn a_row_with_a_plain_name_is_not_taken_for_its_users() {
 
 #[test]
 fn an_id_with_a_label_or_an_authority_needs_the_key_of_the_bare_one() {
-    for id in ["7^^^HOSP^MR", "No. 7", "MRN:7", "ID #7"] {
+    for id in ["7^^^HOSP^MR", "7^^^A~7^^^B", "No. 7", "MRN:7", "ID #7"] {
         let mut run = Run::with_keys(rules("mrn=person; code=keep"), true, KeyVersion::Two);
         run.release(id);
         let table = format!("mrn,code\n{id},B20\n");
@@ -115,4 +127,25 @@ fn a_note_loses_the_digits_of_a_record_number_with_any_prefix() {
         let shown = Run::new("id=person; name=name; mrn=id; note=text").json(&record);
         assert_eq!(blank(shown["note"].as_str().unwrap()), "file _", "{number}");
     }
+}
+
+#[test]
+fn the_dates_of_a_doctors_record_do_not_move_with_each_patient() {
+    let record = json!({"id": 7, "dob": "1980-05-15", "doctor": {"id": 3, "created": "2020-02-03"},
+        "visits": [{"id": 3, "created": "2020-02-03"}]});
+    let rules = rules("id=person; dob=birthday; created=date");
+    let shown = Run::with_keys(rules, false, KeyVersion::Two).json(&record);
+    assert!(shown["doctor"].get("created").is_none(), "{shown}");
+    assert!(shown["visits"][0]["created"].is_string(), "{shown}");
+}
+
+#[test]
+fn records_without_an_id_of_their_own_do_not_outlive_an_erasure() {
+    let mut run = Run::with_keys(rules("id=person; code=keep; status=keep"), true, KeyVersion::Two);
+    run.release("7");
+    let patient = |id: u32, status: &str| json!({"status": status, "visits": [{"patient": {"id": id}}]});
+    let shown = run.hide(&json!({"patients": [patient(7, "active"), patient(9, "hospice")]}).to_string());
+    assert!(shown.contains("active") && !shown.contains("hospice"), "{shown}");
+    let shown = run.hide(&json!({"id": 7, "status": "active", "doctor": {"visits": [{"code": "B20"}]}}).to_string());
+    assert!(shown.contains("active") && !shown.contains("B20"), "{shown}");
 }

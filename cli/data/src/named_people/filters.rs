@@ -4,6 +4,7 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 use symbolon_tokenizer::Rules;
+use symbolon_tokenizer::json::Value;
 
 use super::{add, add_all, compile, names_people};
 
@@ -198,6 +199,11 @@ fn selects_others(filter: &str, is_person: impl Fn(&str) -> bool) -> bool {
         }
     }
     false
+}
+
+/// Returns whether the value of a `where` is a list of several conditions, which TypeORM reads as alternatives.
+pub(crate) fn is_list_of_alternatives(value: &Value) -> bool {
+    matches!(value, Value::Array(items) if matches!(&**items, [Value::Object(_), Value::Object(_), ..]))
 }
 
 pub(crate) fn is_widening(word: &str) -> bool {

@@ -26,8 +26,8 @@ use symbolon_tokenizer::json::{Scalar, Value};
 use symbolon_tokenizer::{Evidence, Rules, field_words, id_in_link};
 
 use crate::rule_set::without_patient_type;
-pub(crate) use filters::is_widening;
 use filters::{id_in_unknown_syntax, in_filter, is_syntax};
+pub(crate) use filters::{is_list_of_alternatives, is_widening};
 pub(crate) use mutations::ASSIGNING_OPERATORS;
 pub use mutations::is_mutation;
 use paths::{FILLER_WORDS, without_extension, without_lookup_words};
@@ -144,7 +144,9 @@ pub(crate) fn in_form(form: &str, path: &str, rules: &Rules, ids: &mut Vec<Strin
         }
         let parts = name.split("__").flat_map(|part| part.split(['[', ']', ':', '.']));
         let (mut named, is_widened) = (Vec::new(), parts.clone().any(is_widening));
-        let is_widened = is_widened || name.starts_with('-') || name.contains(['!', '<', '>']);
+        let has_alternatives =
+            || name == "where" && Value::parse(&values).is_ok_and(|value| is_list_of_alternatives(&value));
+        let is_widened = is_widened || name.starts_with('-') || name.contains(['!', '<', '>']) || has_alternatives();
         // FHIR states a type in `subject:Patient`.
         let is_type = |part: &str| part == "Patient" && name.contains(":Patient");
         let parts: Vec<&str> = parts
@@ -346,6 +348,12 @@ fn is_widening_setting(name: &str, value: &str) -> bool {
         {
             true
         }
+        // Unlike `filter[or][0][ward]`, this has no alternatives of its own.
+        [first, word, next, ..] if word == "or" && is_syntax(first) && name.contains('[') => {
+            !next.contains(char::is_numeric)
+        }
+        _ if name.starts_with("where[1]") => true,
+        [.., word] if (word == "any" || word == "or") && ["1", "true"].contains(&value) => true,
         // Any operator for a person's id that is not known to be equality may select others.
         [field @ .., last]
             if OPERATOR_NAMES.contains(&&**last)
@@ -360,7 +368,9 @@ fn is_widening_setting(name: &str, value: &str) -> bool {
         [word] if word == "include" => includes_others(value),
         [word, _, ..] if word == "include" && ["1", "true"].contains(&value) => selects_others(name),
         // `type=OR` can be the theatre too, and is then only too careful.
-        [word] if word == "condition" || word == "type" => value.eq_ignore_ascii_case("or"),
+        [word] if ["combine", "condition", "join", "mode", "relation", "type"].contains(&&**word) => {
+            value.eq_ignore_ascii_case("or")
+        }
         // In `date_op=>=`, the sign belongs to another field.
         [word] if ["!=", "<>", "<", "<=", ">", ">="].contains(&value) => is_setting(word),
         _ if !(value.eq_ignore_ascii_case("any") || value.len() < 10 && is_widening(value)) => false,

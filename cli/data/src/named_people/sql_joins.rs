@@ -8,6 +8,7 @@ use sqlparser::ast::{BinaryOperator, Expr, TableFactor, Visit as _, Visitor};
 use symbolon_tokenizer::field_names::{is_foreign_key, is_shared_by_people, is_word_for_relative, is_word_for_staff};
 use symbolon_tokenizer::{Rules, field_words};
 
+use super::pipeline_joins::is_code_in_catalogue;
 use super::sql_columns::{ALL_COLUMNS, Source, Trace, Usage, column_name};
 use super::sql_equalities::Equality;
 use super::sql_parser::{last_part, with_statements};
@@ -111,14 +112,23 @@ pub(super) fn joins_through_other_person(sql: &str, rules: &Rules) -> bool {
     pairs.any(|[left, right]| is_crossed(left, right) || is_crossed(right, left))
 }
 
-/// Returns whether a result has the columns of people beside those of visits to which no keys lead from them.
+/// Returns whether a result has the columns of people, or the `patient_id` of a visit, beside those of visits or the like to
+/// which no keys lead from them.
 pub(super) fn joins_without_key(trace: &Trace, rules: &Rules) -> bool {
     let sources = trace.columns.iter().flat_map(|column| &column.sources);
     let returned_tables: BTreeSet<&str> = sources.map(|source| &*source.table).collect();
     let (people, others): (BTreeSet<&str>, BTreeSet<&str>) =
         returned_tables.into_iter().partition(|table| rules.cover_people(table));
-    let things: BTreeSet<&str> = others.into_iter().filter(|table| has_things(table)).collect();
-    if people.is_empty() || things.is_empty() {
+    let mut things: BTreeSet<&str> = others.into_iter().filter(|table| has_things(table)).collect();
+    let person_columns = trace
+        .columns
+        .iter()
+        .filter(|column| people.is_empty() && rules.name_person(&column.name) && !rules.is_own_key(&column.name));
+    let owners: BTreeSet<&Source> = person_columns.flat_map(|column| &column.sources).collect();
+    if people.is_empty() {
+        things.retain(|table| owners.iter().all(|owner| owner.table != *table) && !is_catalogue_in(trace, table));
+    }
+    if things.is_empty() {
         return false;
     }
     // Whatever such a statement computes may be a relative's.
@@ -148,7 +158,14 @@ pub(super) fn joins_without_key(trace: &Trace, rules: &Rules) -> bool {
                 .filter(|source| tables.contains(&*source.table))
                 .collect()
         };
-        let own_mentions: BTreeSet<u64> = sources_of(&people).iter().map(|source| source.mention).collect();
+        let owners = sources
+            .iter()
+            .filter(|source| owners.iter().any(|owner| owner.mention == source.mention));
+        let own_mentions: BTreeSet<u64> = sources_of(&people)
+            .into_iter()
+            .chain(owners)
+            .map(|source| source.mention)
+            .collect();
         if own_mentions.is_empty() {
             return false;
         }
@@ -176,6 +193,19 @@ pub(super) fn joins_without_key(trace: &Trace, rules: &Rules) -> bool {
         };
         !sources_of(&things).into_iter().all(has_key)
     })
+}
+
+/// Returns whether the traced statement looks up drugs or the like in `table` by their code.
+fn is_catalogue_in(trace: &Trace, table: &str) -> bool {
+    let is_code = |source: &Source| {
+        source.table == table
+            && source
+                .column
+                .as_deref()
+                .is_some_and(|column| is_code_in_catalogue(table, column))
+    };
+    let mut equalities = trace.equalities.iter();
+    equalities.any(|equality| matches!(equality, Equality::Columns(pair) if pair.iter().any(is_code)))
 }
 
 /// Returns the mentions to which `links` lead from those of the `people`.
@@ -295,7 +325,10 @@ fn is_link(from: &Source, to: &Source, rules: &Rules) -> bool {
         _ if [from_column, to_column] == ["id"; 2] && has_things(&to.table) => {
             from.table.eq_ignore_ascii_case(&to.table)
         }
-        true => is_key(from_column, rules) || is_reference && has_things(&to.table),
+        true => {
+            is_key(from_column, rules) && may_have_owner(to_column, from_column, rules)
+                || is_reference && has_things(&to.table)
+        }
         false if names_owner(from_column, rules) => names_owner(to_column, rules) || to_key,
         false => {
             rules.is_own_key(from_column)
@@ -305,6 +338,12 @@ fn is_link(from: &Source, to: &Source, rules: &Rules) -> bool {
                     && !is_shared_by_people(to_column.trim_end_matches("_id"))
         }
     }
+}
+
+/// Returns whether a `column` that equals this `key` of the people says whose row it is, as `doctor_id` does not.
+fn may_have_owner(column: &str, key: &str, rules: &Rules) -> bool {
+    let is_word_for_owner = |word: &String| rules.cover_people(word) || ["mrn", "pat", "pt"].contains(&&**word);
+    column.eq_ignore_ascii_case(key) || is_key(column, rules) || field_words(column).iter().any(is_word_for_owner)
 }
 
 /// Returns whether a column such as `patient_id` says whose row it is.
@@ -386,6 +425,9 @@ mod tests {
                 false,
             ),
             ("CROSS JOIN visits v", true),
+            ("JOIN visits v ON v.doctor_id = p.id", true),
+            ("JOIN labs v ON v.visit_id = p.id", true),
+            ("JOIN visits v ON v.pat_no = p.id", false),
             ("JOIN visits v USING (ward)", true),
             ("JOIN visits v ON v.patient_id = p.id OR v.ward = p.ward", true),
             ("JOIN visits v ON v.ward = p.ward AND notes LIKE '%using%'", true),
@@ -396,6 +438,24 @@ mod tests {
             ),
         ] {
             let sql = format!("SELECT p.id, notes FROM patients p {join}");
+            assert_eq!(is_crossed(&sql), expected, "{join}");
+        }
+    }
+
+    #[test]
+    fn visits_and_results_must_be_joined_through_keys() {
+        for (join, expected) in [
+            ("JOIN labs l ON l.visit_id = v.id", false),
+            ("JOIN labs l ON l.patient_id = v.patient_id AND l.day = v.day", false),
+            ("JOIN labs l USING (visit_id)", false),
+            ("JOIN labs l ON l.id = v.lab_id", false),
+            ("JOIN diagnoses l ON l.code = v.code", false),
+            ("JOIN wards l ON l.floor = v.floor", false),
+            ("JOIN labs l ON l.day = v.day", true),
+            ("JOIN labs l ON l.doctor_id = v.doctor_id", true),
+            (", labs l", true),
+        ] {
+            let sql = format!("SELECT v.patient_id, l.note FROM visits v {join}");
             assert_eq!(is_crossed(&sql), expected, "{join}");
         }
     }

@@ -28,6 +28,8 @@ pub(crate) struct StoredValue {
     pub(crate) sources: BTreeSet<(String, bool)>,
     pub(crate) has_placeholder: bool,
     pub(crate) reach: Reach,
+    /// Whether it is assigned to a row that exists, and not inserted.
+    pub(crate) is_update: bool,
 }
 
 /// Returns what `sql` stores, or `None` unless it is valid SQL that changes rows.
@@ -135,6 +137,7 @@ impl Writes<'_> {
             sources: source_columns(expression),
             has_placeholder: literals.placeholder_count > 0,
             reach: self.reach,
+            is_update: false,
         });
     }
 
@@ -188,6 +191,7 @@ impl Writes<'_> {
     }
 
     fn add_assignments(&mut self, assignments: &[Assignment]) {
+        let first_value = self.values.len();
         for Assignment { target, value } in assignments {
             match (target, value) {
                 (AssignmentTarget::ColumnName(column), _) => self.add(Some(column), value),
@@ -197,6 +201,10 @@ impl Writes<'_> {
                 }
             }
         }
+        self.values
+            .iter_mut()
+            .skip(first_value)
+            .for_each(|value| value.is_update = true);
     }
 }
 

@@ -48,6 +48,23 @@ fn a_condition_holds_for_a_whole_response_only_if_nothing_stands_beside_it() {
 }
 
 #[test]
+fn a_query_with_alternatives_selects_other_people_too() {
+    for (query, expected) in [
+        (r#"where=[{"patient_id":7},{"ward":3}]"#, "7 "),
+        ("where[0][patient_id]=7&where[1][ward]=3", "7 "),
+        ("filter[patient_id]=7&filter[OR][ward]=3", "7 "),
+        ("patient_id=7&ward=3&mode=or", "7 "),
+        ("patient_id=7&ward=3&match_any=true", "7 "),
+        ("filter[patient_id]=7&filter[or][0][ward]=3&filter[or][1][ward]=4", "7"),
+        (r#"where=[{"patient_id":7}]&state=OR"#, "7"),
+    ] {
+        let mut ids = Vec::new();
+        in_form(query, "/visits", &Rules::default(), &mut ids);
+        assert_eq!(ids.join(" "), expected, "{query}");
+    }
+}
+
+#[test]
 fn a_write_names_its_person_in_any_language() {
     let rules = Rules::parse("[fields]\nid = 'person'").unwrap();
     for (path, body) in [

@@ -15,13 +15,16 @@ use symbolon_tokenizer::{
 
 use crate::disguised_stand_ins::{decoded_bytes, has_divided_number};
 use crate::fhir_patches::{has_inline_resource, is_reading_operation, patched_resources, replaces_shown_resource};
+use crate::moved_records::OwnerChanges;
 use crate::named_people::{
     ASSIGNING_OPERATORS, PEOPLE_MAX, Reach, StoredValue, assignments, bound_values, has_parameters,
     has_syntax_of_storing, is_call, may_have_statement, resembles_storing, stored_values, with_bound_values,
 };
 use crate::replaced_members::is_replacing_statement;
 use crate::update_expressions::updated_attributes;
-use crate::write_conditions::{may_be_abbreviation, reach_of_mutation, widens_selection};
+use crate::write_conditions::{
+    may_be_abbreviation, may_have_condition, reach_of_condition, reach_of_mutation, widens_selection,
+};
 use crate::write_scripts::{defines_variables, is_write_command, is_write_script, names_in};
 use crate::written_dates::{DatePlace, WrittenDates, date_in_items, is_searching_call, only_finds_records};
 use crate::written_notes::{NoteChecker, RecordOwners, WrittenNotes};
@@ -82,6 +85,7 @@ pub(crate) struct UnsafeFields {
     /// A field with hidden values that the request copies to another one.
     pub(crate) copied_field: Option<String>,
     pub(crate) notes: WrittenNotes,
+    pub(crate) owner_changes: OwnerChanges,
     /// A field that repeats a passage of a note in which a date was moved.
     pub(crate) with_moved_date: Option<String>,
     /// A field that gets a number which may be another run's stand-in.
@@ -280,7 +284,11 @@ impl<'a> FieldChecker<'a> {
                             .dates
                             .add_unreadable(self.tokenizer.rules(), &place, text.as_str());
                     }
-                    if may_have_statement(field) && !self.is_in_read && !self.may_be_search {
+                    let is_condition = may_have_condition(field) && !self.tokenizer.rules().have_rule_for(field);
+                    if is_condition {
+                        self.found.notes.extend_reach(reach_of_condition(text.as_str()));
+                    }
+                    if (is_condition || may_have_statement(field)) && !self.is_in_read && !self.may_be_search {
                         self.found.dates.add_conditions(self.tokenizer.rules(), text.as_str());
                     }
                     self.check_encoded_text(field, text.as_str());
@@ -317,6 +325,10 @@ impl<'a> FieldChecker<'a> {
                 self.is_in_read |= only_reads(members);
                 let people = Some(self.notes.people_of_record(members)).filter(|people| !people.is_empty());
                 let outer_people = people.map(|people| std::mem::replace(&mut self.record_people, people));
+                if self.found.may_update && !self.is_in_read && !self.may_be_search {
+                    self.notes
+                        .note_owners(members, self.is_in_condition, &mut self.found.owner_changes);
+                }
                 self.check_statements(value);
                 let attributes = updated_attributes(value);
                 self.found.has_unparsed_write |= attributes.is_none() && !self.restored.is_empty();

@@ -4,6 +4,7 @@ mod definitions;
 mod kept_values;
 mod mask;
 mod planning;
+mod primitive_extensions;
 mod references;
 
 use std::sync::LazyLock;

@@ -172,8 +172,10 @@ impl Sample {
                 for (name, member) in members {
                     // The names in a map may be values, which must not become rules.
                     let is_container = matches!(unwrapped(member), Value::Object(_) | Value::Array(_));
-                    let is_name =
-                        is_column || is_identifier(name) || !is_container && header_score(name) >= KNOWN_COLUMN_SCORE;
+                    let is_name = is_column
+                        || is_identifier(name)
+                        || !is_container
+                            && (header_score(name) >= KNOWN_COLUMN_SCORE || name.split('/').all(is_identifier));
                     path.push(if is_name {
                         name.trim().to_owned()
                     } else {

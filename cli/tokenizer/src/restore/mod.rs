@@ -426,7 +426,10 @@ impl IssuedStandIns {
         let is_token = |(position, fragment): &(usize, &str)| {
             *position >= SEARCHES_MAX
                 || fragment.contains(|sign: char| sign.is_ascii_digit() || sign == '_')
-                || self.originals.iter().any(|(token, _)| token.starts_with(fragment))
+                || self
+                    .originals
+                    .iter()
+                    .any(|(token, _)| token.starts_with(&*with_usual_prefixes(&fragment.replace(' ', "-"))))
         };
         find_damaged_tokens(argument)
             .enumerate()

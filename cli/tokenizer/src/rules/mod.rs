@@ -1,21 +1,20 @@
 //! The rules that say what becomes of each field.
 
 mod file;
+mod namesakes;
 mod new_dates;
 mod sources;
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use crate::csv::KNOWN_COLUMN_SCORE;
+use crate::csv::{KNOWN_COLUMN_SCORE, PERSON_COLUMN_SCORE};
 use crate::dates::{Shift, is_valid_format};
 use crate::fhir::{Definition, FHIR_RULES, VERSION_ELEMENTS, released_rules};
 use crate::field_names::{
-    has_own_text, is_foreign_key, is_kept_by_accident, is_label_of_item, is_plain_name, kind_of_parent, kind_of_people,
-    precedes_person,
+    has_own_text, is_foreign_key, is_label_of_item, is_plain_name, kind_of_parent, kind_of_people, precedes_person,
 };
 use crate::json::{Scalar, Value, is_identifier};
-use crate::keys::KeyVersion;
 use crate::name_owners::{NamePart, has_other_owner, is_name_of_other};
 use crate::person_fields::{is_general_key, is_named_id};
 use crate::record_forms::RecordForms;
@@ -412,7 +411,8 @@ impl Rules {
         self.iter().any(|rule| rule.kind == kind)
     }
 
-    pub(crate) fn have_free_text(&self) -> bool {
+    /// Returns whether any field has notes.
+    pub fn have_free_text(&self) -> bool {
         self.have_kind(Kind::Text) || self.writes_fhir()
     }
 
@@ -536,7 +536,10 @@ impl Rules {
 
     /// Rates a cell as a column's name, for [`RecordReader::next_record`](crate::RecordReader::next_record).
     pub fn header_score(&self, cell: &str) -> usize {
-        self.for_column(cell).map_or(0, |_| KNOWN_COLUMN_SCORE)
+        self.for_column(cell).map_or(0, |rule| match rule.names_person() {
+            true => PERSON_COLUMN_SCORE,
+            false => KNOWN_COLUMN_SCORE,
+        })
     }
 
     /// Returns whether a member of this name has a rule, whatever its parents are.
@@ -545,7 +548,7 @@ impl Rules {
     }
 
     /// Returns whether a member of this name has a rule that replaces or removes its values.
-    pub fn hide(&self, name: &str) -> bool {
+    pub fn have_hidden_values_in(&self, name: &str) -> bool {
         self.for_column(name).is_some_and(|rule| !rule.keeps_values())
     }
 
@@ -577,28 +580,6 @@ impl Rules {
         let longer_rules = self.by_name.iter().filter(|(path, _)| path.ends_with(&name));
         let mut longer_kinds = longer_rules.map(|(_, rule)| rule.kind);
         !kinds.is_empty() && kinds.iter().all(|kind| *kind == Kind::Keep) && longer_kinds.all(|kind| kind == Kind::Keep)
-    }
-
-    /// Returns the rule for each column. If `Guardian?` is kept, a column `Guardian` beside it is not, and
-    /// if `Employee #` has the person, `Employee` does not.
-    pub(crate) fn for_columns(&self, names: &[String], version: KeyVersion) -> Vec<Option<Arc<Rule>>> {
-        let exact_names: HashSet<&str> = names.iter().map(|name| name.trim()).collect();
-        let is_for_other_column = |rule: &Rule, name: &str| {
-            !self.kept_namesakes.contains(name.trim())
-                && name.trim() != rule.field
-                && exact_names.contains(&*rule.field)
-                && normalize(name) == normalize(&rule.field)
-        };
-        let rule_for = |name: &String| {
-            self.for_column(name).filter(|rule| {
-                // `_id` and `id` are both ids, and so are `MRN` and `mrn`.
-                let may_be_id =
-                    rule.is_plain_person_id() || is_foreign_key(name) || name.trim().eq_ignore_ascii_case(&rule.field);
-                let is_exact = rule.keeps_values() || rule.names_person() && version == KeyVersion::Two && !may_be_id;
-                !(is_exact && is_for_other_column(rule, name) || is_kept_by_accident(name, rule))
-            })
-        };
-        names.iter().map(|name| rule_for(name).cloned()).collect()
     }
 
     /// Returns the longest rule that ends `path`. The rule that shows any `value`, `code`, `text` or `description` yields to
