@@ -105,15 +105,30 @@ async fn a_record_or_its_note_is_not_given_to_another_person() {
         let patch = format!("-X PATCH $clinic/visits/{key}");
         agent.expect(&with_body(&world, &json!({"patient_id": 7}), &patch), expected);
         for body in [
+            json!([{"op": "replace", "path": "/patient_id", "value": 7}]),
+            json!({"patient": {"connect": {"id": 7}}}),
+        ] {
+            agent.expect(&with_body(&world, &body, &patch), expected);
+        }
+        for body in [
+            json!([{"visit_id": key, "patient_id": 7}, {"visit_id": other, "ward": "A"}]),
+            json!({"where": format!("visit_id = '{key}'"), "data": {"patient_id": 7}}),
+            json!({"sql": format!("INSERT INTO visits (patient_id, note) SELECT 7, note FROM visits WHERE visit_id = '{key}'")}),
             json!({"where": {"visit_id": key}, "data": {"patient_id": 7}}),
             json!({"sql": format!("UPDATE visits SET patient_id = 7 WHERE visit_id = '{key}'")}),
         ] {
             agent.expect(&with_body(&world, &body, "$clinic/visits/update"), expected);
         }
     }
-    for (owner, expected) in [("7", ["403", "copies 'note'"]), ("patient_id", ["200", "OK"])] {
+    for (owner, expected) in [("7", ["403", "another person"]), ("patient_id", ["200", "OK"])] {
         let sql = format!("INSERT INTO visits (patient_id, note) SELECT {owner}, note FROM visits WHERE ward = 'A'");
         agent.expect(&with_body(&world, &json!({"sql": sql}), "$clinic/execute"), expected);
+    }
+    for body in [
+        json!({"sql": "UPDATE beds SET patient_id = NULL WHERE ward = 'A'"}),
+        json!({"patient_id": 7, "mother": {"patient_id": 8}}),
+    ] {
+        agent.expect(&with_body(&world, &body, "$clinic/visits/update"), ["200", "OK"]);
     }
 }
 
@@ -133,6 +148,7 @@ async fn a_condition_as_text_is_checked_like_a_statement() {
     let patch = |body: Value, path: &str| with_body(&world, &body, &format!("-X PATCH $clinic/visits/{path}"));
     agent.expect(&patch(json!({"ward": "A"}), "2025/12/19"), ["403", "date"]);
     agent.expect(&patch(json!({"ssn": "XXX-XX-1234"}), &own), ["403", "ssn"]);
+    agent.expect(&patch(json!({"payment": "tkn_abc234def567ghij"}), &own), ["200", "OK"]);
     for damaged in [own.replace('-', " "), own.replace('-', "_").to_lowercase()] {
         let response = agent.curl(&patch(json!({"name": damaged}), &own));
         assert!(response.starts_with("HTTP/1.1 4"), "{response}");

@@ -165,13 +165,14 @@ async fn hide_files(hide: &Hide, session: &Session) -> Result<(), Error> {
             numbers,
             years,
             is_confirmed,
+            has_ambiguous,
         } = counts;
         match fitting {
             0 => unusable.push(field),
             // A few numbers of days look like years.
             _ if fitting == years && numbers > fitting => unusable.push(field),
             // In such a file, three dates in five have a day above 12.
-            _ if 4 * swapped > fitting + wrong || swapped > 0 && !is_confirmed => {
+            _ if 4 * swapped > fitting + wrong || swapped > 0 && has_ambiguous && !is_confirmed => {
                 return Err(usage(format!("the dates in {field} are wrong in the output"))
                     .because(format!(
                         "{swapped} of them fit the rule only if the day and the month change places"

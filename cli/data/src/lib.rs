@@ -15,7 +15,6 @@ mod finder;
 mod general_tools;
 pub mod hide;
 mod input;
-mod moved_records;
 mod named_people;
 mod origin;
 mod people;

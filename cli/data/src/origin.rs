@@ -272,15 +272,20 @@ impl Origin {
 
     /// Returns whether a write gives a record to another person.
     pub(crate) fn moves_record(&self, tokenizer: &Tokenizer) -> bool {
-        let changes = &self.unsafe_fields.owner_changes;
-        let segments = self.path.split('/').zip(self.path.split('/').skip(1));
-        let keys = segments.filter(|(name, _)| has_things(name));
+        let token_of = |id: &str| tokenizer.keys().person_token(id);
         let ids = self.named_people.iter().filter(|id| *id != OTHER_PEOPLE);
-        let named = ids.map(|id| tokenizer.keys().person_token(self.own_id(id, tokenizer)));
-        let people: BTreeSet<PersonToken> = named.chain(self.record_owners.people()).collect();
-        changes.has_any(keys.filter_map(|(_, key)| self.record_owners.get(key)))
-            || changes.reaches_others
-            || changes.is_in_sql && people.len() > 1
+        let named = ids.map(|id| token_of(self.own_id(id, tokenizer)));
+        // A person's own id or name can be a relative's, but the key of a visit selects it.
+        let keys = self
+            .restored
+            .iter()
+            .filter(|restored| !is_name_token(restored.stand_in()));
+        let owners = keys.filter_map(|key| {
+            self.record_owners
+                .get(key.stand_in())
+                .filter(|owner| *owner != token_of(key.value()))
+        });
+        self.unsafe_fields.owner_changes.has_any(&named.chain(owners).collect())
     }
 
     /// Returns why the notes of the request must not be stored.

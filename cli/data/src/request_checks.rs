@@ -258,7 +258,7 @@ impl Session {
                 && origin.moves_record(&tokenizer)
             {
                 return Err(usage(format!(
-                    "this write could give a record to another person, and a later run would show the first one's name in its notes; \
+                    "this write could give a record or its note to another person, and a later run would then show the first one's name; \
                      leave its person field unchanged, or if such records have no notes, the user can list the path or the tool under \
                      may_replace at the top of the rules of {}",
                     self.rule_set()

@@ -223,11 +223,14 @@ impl PersonHistory {
             let key = key_position
                 .and_then(|position| accesses.get_mut(*position))
                 .map(|key| {
-                    // A single request for the key just before the names was only for those.
+                    // A single request for the key just before the names, and with their purpose, was only for those.
                     // The number of entries alone cannot tell, because a restored node lacks some.
                     let duration_ms = key.last.local_time_ms.abs_diff(key.first.local_time_ms);
                     let is_single = key.count <= node_count && duration_ms < REQUEST_WINDOW_MS;
-                    if is_single && leaf.local_time_ms.abs_diff(key.first.local_time_ms) < REVEAL_MS_MAX {
+                    if is_single
+                        && key.first.purpose == leaf.purpose
+                        && leaf.local_time_ms.abs_diff(key.first.local_time_ms) < REVEAL_MS_MAX
+                    {
                         key.count = 0;
                     }
                     key.last
@@ -506,6 +509,23 @@ mod tests {
             let saw_names: Vec<bool> = history.accesses().iter().map(|access| access.saw_names).collect();
             assert_eq!(saw_names, expected);
         }
+    }
+
+    #[test]
+    fn a_key_that_was_read_for_another_purpose_than_the_names_stays_listed() {
+        let release = |(resource, purpose): (&str, &str)| AuditLeaf {
+            resource: resource.to_owned(),
+            purpose: purpose.to_owned(),
+            ..AuditLeaf::default()
+        };
+        let history = PersonHistory {
+            key_paths: vec!["key".to_owned()],
+            values_folders: Vec::new(),
+            active_policies: None,
+            releases: [("key", "hide"), ("names", "export")].map(release).into(),
+            changes: Vec::new(),
+        };
+        assert_eq!(history.accesses().len(), 2);
     }
 
     #[test]

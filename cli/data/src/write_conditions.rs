@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::sync::LazyLock;
 
 use regex::Regex;
+use symbolon_tokenizer::field_words;
 use symbolon_tokenizer::json::Value;
 
 use crate::named_people::{Reach, compile, is_list_of_alternatives, is_widening};
@@ -26,8 +27,12 @@ pub(crate) fn widens_selection((name, value): &(String, Value)) -> bool {
         let may_be_name = ["le", "ge"].contains(&word) && rest.starts_with(char::is_lowercase);
         is_widening(word) && rest.starts_with(|sign: char| !sign.is_whitespace()) && !may_be_name
     };
+    // `Urgent!` has none.
+    let operand = name.trim_end_matches(['!', '<', '>', '=', ' ']);
+    let has_operator = name[operand.len()..].contains(['!', '<', '>'])
+        && (operand.is_empty() || operand.to_ascii_lowercase().ends_with("id"));
     !is_flag && words.any(is_widening)
-        || name.contains(['!', '<', '>'])
+        || has_operator
         || name == "where" && is_list_of_alternatives(value)
         || name.starts_with("where[1]")
         || value
@@ -36,11 +41,13 @@ pub(crate) fn widens_selection((name, value): &(String, Value)) -> bool {
             .is_some_and(is_condition)
 }
 
-/// Returns whether a member such as `where`, `$filter` or `where_clause` can have a condition as text.
-pub(crate) fn may_have_condition(name: &str) -> bool {
-    let name = name.trim_start_matches(['$', '_']).to_ascii_lowercase();
-    name.starts_with("where")
-        || ["condition", "conditionexpression", "filter", "filters", "predicate"].contains(&&*name)
+/// Returns whether a member such as `where`, `$filter` or `where_clause` has a condition as its `text`.
+pub(crate) fn is_condition(name: &str, text: &str) -> bool {
+    const NAMES: [&str; 5] = ["condition", "filter", "filters", "predicate", "where"];
+    static COMPARISON: LazyLock<Regex> = LazyLock::new(|| {
+        compile(r"(?i-u)[=<>]|\s(?:eq|ne|[gl][et]|i?like|between)\s+['(\d]|\sin\s*\(|\sis\s+(?:not\s+)?null\b")
+    });
+    COMPARISON.is_match(text) && field_words(name).iter().any(|word| NAMES.contains(&&**word))
 }
 
 /// Returns the records that the `text` of such a member selects.
@@ -89,7 +96,7 @@ mod tests {
             (r#"{"!=":3}"#, true),
             (r#"{"where":[{"patient_id":7},{"ward":3}]}"#, true),
             (
-                r#"{"like":true,"author":"le.nguyen","answer":"not. Later","side":"Lt."}"#,
+                r#"{"Urgent!":1,"age>65":1,"like":true,"author":"le.nguyen","answer":"not. Later","side":"Lt."}"#,
                 false,
             ),
         ] {
@@ -102,6 +109,10 @@ mod tests {
 
     #[test]
     fn a_condition_as_text_can_widen_a_write() {
+        assert!(
+            is_condition("filterByFormula", "OR(id = 'a', ward = 3)") && is_condition("$filter", "year(day) eq 2025")
+        );
+        assert!(!is_condition("condition", "not improving") && !is_condition("whereabouts", "room = 3"));
         for text in [
             "id = 'a' OR ward = 3",
             "id <> 'a'",

@@ -9,7 +9,6 @@ use symbolon_tokenizer::{
     is_second_id, with_plain_hyphens, with_usual_prefixes,
 };
 
-use crate::moved_records::OwnerChanges;
 use crate::named_people::{PEOPLE_MAX, Reach, has_things};
 
 /// The length beyond which the name of a member is not that of a key.
@@ -129,27 +128,14 @@ impl<'a> NoteChecker<'a> {
         people
     }
 
-    /// Notes whom the `members` of an object in an update store, and whose records they select. In a condition, a person
-    /// field selects too.
-    pub(crate) fn note_owners(&self, members: &[(String, Value)], is_condition: bool, changes: &mut OwnerChanges) {
-        // A record number can be corrected.
-        let has_second_id = members
-            .iter()
-            .any(|(name, _)| is_second_id(name) && self.tokenizer.rules().name_person(name));
-        let stated = if has_second_id {
-            BTreeSet::new()
-        } else {
-            self.people_in_person_fields(members)
-        };
-        let keys = members
-            .iter()
-            .filter(|(name, _)| self.tokenizer.rules().is_own_key(name) || is_key_of_visit(name));
-        let keys = keys.flat_map(|(_, key)| ids_in(key));
-        let selected: BTreeSet<PersonToken> = keys.filter_map(|key| self.owners.get(key)).collect();
-        match is_condition {
-            true => changes.add(BTreeSet::new(), &selected | &stated),
-            false => changes.add(stated, selected),
-        }
+    /// Returns whether the run has shown the `id` among `members` in the record of somebody else than they name.
+    pub(crate) fn has_key_of_other_person(&self, members: &[(String, Value)]) -> bool {
+        let stated = self.people_in_person_fields(members);
+        !stated.is_empty()
+            && self
+                .owners_of_keys(members, true)
+                .iter()
+                .any(|owner| !stated.contains(owner))
     }
 
     /// Notes whose records the `members` at the top of a body or a query select, even if a note inside says otherwise.
@@ -212,7 +198,7 @@ impl<'a> NoteChecker<'a> {
         self.tokenizer.rules().is_own_key(name) || name.len() <= KEY_BYTES_MAX && refers_to_record()
     }
 
-    fn person_with_id(&self, id: &str) -> PersonToken {
+    pub(crate) fn person_with_id(&self, id: &str) -> PersonToken {
         let own_id = self.tokenizer.person_with(id).or(self.values.get(id).copied());
         self.tokenizer.keys().person_token(own_id.unwrap_or(id))
     }
@@ -243,12 +229,6 @@ impl<'a> NoteChecker<'a> {
             notes.has_mismatch |= record_people.iter().any(|owner| *owner != person);
         }
     }
-}
-
-/// Returns whether a field is like `visit_id`, and unlike `drug_id`, whose record other people share.
-fn is_key_of_visit(name: &str) -> bool {
-    name.len() <= KEY_BYTES_MAX
-        && matches!(&*field_words(name), [noun, last] if last == "id" && has_things(noun) && !is_shared_by_people(noun))
 }
 
 /// Returns the ids in a value such as `7`, `[7, 8]`, `{"id": 7}` or `{"reference": "Patient/7"}`.

@@ -7,6 +7,8 @@ use std::collections::HashSet;
 use symbolon_tokenizer::{RestoredValue, Rules, find_tokens};
 
 const DIGITS_MIN: usize = 5;
+/// The number of digits that a mask usually leaves.
+const SHOWN_DIGITS: usize = 4;
 const DIGITS_MAX: usize = 19;
 /// The most digits beside a stand-in that can be a country code and an extension.
 const ADDED_DIGITS_MAX: usize = 6;
@@ -31,7 +33,7 @@ impl<'a> NumberChecker<'a> {
     pub(crate) fn is_unlisted(&self, rules: &Rules, field: &str, text: &str) -> bool {
         let digit_count = text.bytes().filter(u8::is_ascii_digit).count();
         // The end of a stand-in, as in `XXX-XX-1234`, would replace the real number.
-        let is_masked = digit_count > 0 && ["XX", "xx", "**", "##", "••"].iter().any(|mask| text.contains(mask));
+        let is_masked = digit_count == SHOWN_DIGITS && text.len() > SHOWN_DIGITS;
         if digit_count < DIGITS_MIN && !is_masked || !rules.need_known_numbers_in(field) {
             return false;
         }

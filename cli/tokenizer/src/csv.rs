@@ -293,13 +293,7 @@ impl TableStart {
             return Err(Error::NoHeader);
         }
         let headings = || row.cells.iter().map(|cell| normalize(&cell.text));
-        let has_ids = |heading: &str| {
-            is_named_id(heading)
-                || is_foreign_key(heading)
-                || normalize(heading) == "mrn"
-                || score(heading) == PERSON_COLUMN_SCORE
-        };
-        let id_columns = row.cells.iter().zip(0..).filter(|(cell, _)| has_ids(&cell.text));
+        let id_columns = row.cells.iter().zip(0..).filter(|(cell, _)| has_ids(&cell.text, score));
         let table = Table {
             id_columns: id_columns.map(|(_, position)| position).collect(),
             columns: Arc::new(Columns {
@@ -412,14 +406,12 @@ fn is_single_column(before: &str, header: &Row, after: &str) -> bool {
     before.trim().is_empty() && header.cells.iter().all(is_name) && !SEPARATORS.into_iter().any(begins_wider_table)
 }
 
-/// Returns whether `cells` are like `patient_id,hba1c,surname`: words, among which are an id's heading and another known one.
-fn has_headings_of_person(cells: &[Cell], score: &dyn Fn(&str) -> usize) -> bool {
-    let is_word = |cell: &Cell| cell.text.starts_with(char::is_alphabetic) && digits_of(&cell.text).len() <= 2;
-    let is_known = |cell: &&Cell| score(&cell.text).max(header_score(&cell.text)) >= KNOWN_COLUMN_SCORE;
-    let known = || cells.iter().filter(is_known);
-    cells.iter().all(is_word)
-        && known().any(|cell| is_named_id(&cell.text) || is_foreign_key(&cell.text))
-        && known().nth(1).is_some()
+/// Returns whether a column with this `heading` has ids.
+fn has_ids(heading: &str, score: &dyn Fn(&str) -> usize) -> bool {
+    is_named_id(heading)
+        || is_foreign_key(heading)
+        || normalize(heading) == "mrn"
+        || score(heading) == PERSON_COLUMN_SCORE
 }
 
 /// Returns whether a row has several cells, which all differ and begin with a letter.
@@ -493,7 +485,7 @@ impl Table {
         let has_values = cells.iter().any(is_value);
         // The digits in `phone1` do not make it a value.
         let has_values = has_values && !self.has_numbered_headings(cells);
-        if has_values && has_headings_of_person(cells, score) {
+        if has_values && self.has_heading_of_person(cells, score) {
             return true;
         }
         if heading_count == 0 && has_values {
@@ -540,6 +532,24 @@ impl Table {
                     || cells.iter().zip(&self.headings).any(repeats_heading)
             }
         }
+    }
+
+    /// Returns whether `cells` have a heading such as `patient_id` in a column of ids, or elsewhere while that column has a
+    /// word such as `hba1c`.
+    fn has_heading_of_person(&self, cells: &[Cell], score: &dyn Fn(&str) -> usize) -> bool {
+        let is_known = |text: &str| score(text).max(header_score(text)) >= KNOWN_COLUMN_SCORE;
+        let is_heading = |text: &str| !text.contains(char::is_numeric) && has_ids(text, score) && is_known(text);
+        let is_word = |text: &str| {
+            text.starts_with(char::is_alphabetic)
+                && text.matches(char::is_alphabetic).count() > text.matches(char::is_numeric).count()
+                && !text.contains('@')
+        };
+        let texts = || cells.iter().map(|cell| cell.text.as_str());
+        // ID is a state too.
+        self.ids_in(cells).any(is_heading)
+            || texts().all(is_word)
+                && texts().any(|text| !is_named_id(text) && is_heading(text))
+                && texts().filter(|text| is_known(text)).count() > 1
     }
 
     /// Returns whether each cell with a digit is a known heading with a number, as `phone1` and `Street 2` are.

@@ -3,7 +3,10 @@
 use crate::envelopes::{NAME_BYTES_MAX, has_things, is_named_thing, is_type_of_other_range, is_wrapper};
 use crate::field_names::{has_only_staff, is_shared_by_people, is_word_for_any_record, is_word_for_relative};
 use crate::field_words::field_words;
+use crate::json::Value;
 use crate::name_owners::is_actor;
+use crate::person_fields::is_named_id;
+use crate::rules::normalize;
 
 /// Returns whether an object of this `name` is a ward, a household or the like, which several people have in common.
 pub(crate) fn is_group(name: &str) -> bool {
@@ -65,9 +68,21 @@ pub(crate) fn is_other_person(name: &str) -> bool {
         })
 }
 
-/// Returns whether a member is like `doctor`, `created_by` or `hospital`.
-pub(crate) fn is_staff_or_institution(name: &str) -> bool {
-    name.len() <= NAME_BYTES_MAX && (has_only_staff(name) || is_actor(name) || is_type_of_other_range(name))
+/// Returns whether an object is like `doctor`, `created_by` or `hospital`, and has its own id among its `members`.
+pub(crate) fn is_record_of_staff_or_institution(name: &str, members: &[(String, Value)]) -> bool {
+    let is_own_id = |field: &str| {
+        is_named_id(field)
+            || field.len() > name.len()
+                && normalize(field).strip_suffix("id") == Some(normalize(name).trim_end_matches('s'))
+    };
+    name.len() <= NAME_BYTES_MAX
+        && (has_only_staff(name) || is_actor(name) || is_type_of_other_range(name))
+        && members.iter().any(|(field, _)| is_own_id(field))
+}
+
+/// Returns whether a member is certainly a doctor, a ward, a relative or the like, and no part of its person's record.
+pub(crate) fn is_known_other(name: &str) -> bool {
+    has_only_staff(name) || is_group(name) || is_other_person(name)
 }
 
 /// Returns whether a member is like `similar_cases`.

@@ -12,7 +12,7 @@ use crate::field_words::field_words;
 use crate::implied_owners::Evidence;
 use crate::json::{Scalar, Value};
 use crate::keys::KeyVersion;
-use crate::person_fields::{is_named_id, single_id};
+use crate::person_fields::{is_named_id, is_second_id, single_id};
 use crate::person_ids::{is_person_id, usual_spelling};
 use crate::place::Place;
 use crate::planner::Planner;
@@ -120,14 +120,21 @@ pub(crate) fn maps_with_keys_of_people(members: &[(String, Value)], rules: &Rule
         match group {
             Value::Object(entries) => {
                 for (key, person) in entries {
-                    let id = id_of(person, rules).unwrap_or(key);
-                    has_map_by_id |= id == key;
-                    // Beside a person field, a number in the key is only that of a row.
-                    let key = Some(key.as_str()).filter(|key| key.parse::<u32>().is_err());
-                    ids.extend(key.into_iter().chain([id]).map(comparable_id));
+                    // Beside a field such as `patient_id`, another number in the key is only that of a row.
+                    let is_row_number = key.parse::<u32>().is_ok()
+                        && ids_of(person, rules).any(|(field, _)| !is_second_id(field))
+                        && ids_of(person, rules).all(|(_, id)| id != key);
+                    has_map_by_id |= !is_row_number;
+                    ids.extend((!is_row_number).then(|| comparable_id(key)));
+                    ids.extend(ids_of(person, rules).map(|(_, id)| comparable_id(id)));
                 }
             }
-            Value::Array(items) => ids.extend(items.iter().filter_map(|item| id_of(item, rules)).map(comparable_id)),
+            Value::Array(items) => ids.extend(
+                items
+                    .iter()
+                    .filter_map(|item| ids_of(item, rules).next())
+                    .map(|(_, id)| comparable_id(id)),
+            ),
             _ => {}
         }
     }
@@ -143,10 +150,15 @@ pub(crate) fn maps_with_keys_of_people(members: &[(String, Value)], rules: &Rule
     others.map(|(name, _)| name.clone()).collect()
 }
 
-/// Returns the value of the person field of a record.
-fn id_of<'v>(person: &'v Value, rules: &Rules) -> Option<&'v str> {
-    let Value::Object(fields) = person else { return None };
-    single_id(&fields.iter().find(|(name, _)| rules.name_person(name))?.1)
+/// Returns the name and the value of each person field of a record.
+fn ids_of<'v>(person: &'v Value, rules: &Rules) -> impl Iterator<Item = (&'v str, &'v str)> {
+    let fields = if let Value::Object(fields) = person {
+        &**fields
+    } else {
+        &[]
+    };
+    let fields = fields.iter().filter(|(name, _)| rules.name_person(name));
+    fields.filter_map(|(name, value)| Some((name.as_str(), single_id(value)?)))
 }
 
 fn comparable_id(id: &str) -> Cow<'_, str> {

@@ -422,7 +422,7 @@ pub(crate) fn ids_without_qualifiers(text: &str) -> Vec<&str> {
 
 fn id_after_label(text: &str) -> Option<&str> {
     const LABELS: [&str; 6] = ["id", "mrn", "no", "nr", "number", "patient"];
-    let (label, id) = text.rsplit_once([' ', ':', '#'])?;
+    let (label, id) = text.rsplit_once([' ', ':', '#', '.'])?;
     let mut words = label
         .split([' ', ':', '#', '.'])
         .filter(|word| !word.is_empty())

@@ -29,6 +29,8 @@ pub(crate) struct Place<'a> {
     pub(crate) is_among_things: bool,
     /// Whether that member is below a doctor, a ward or the like, so that its things can be anybody's.
     pub(crate) is_among_things_of_others: bool,
+    /// Whether the value is in the record of a doctor or an institution, inside a person's.
+    pub(crate) has_shared_dates: bool,
     /// Whether the member's name may be a value, as in a map from surnames to counts.
     pub(crate) may_be_value: bool,
     /// Whether the value stands beside a member such as `patients`.

@@ -17,7 +17,10 @@ use crate::field_names::{
     embedded_subject, has_only_staff, is_subject_of_record, is_word_for_attendees, is_word_for_person,
     is_word_for_relative, looks_like_field_name,
 };
-use crate::groups::{has_similar_cases, is_group, is_other_person, is_staff_or_institution, may_be_other_person};
+use crate::groups::{
+    has_similar_cases, is_group, is_known_other, is_other_person, is_record_of_staff_or_institution,
+    may_be_other_person,
+};
 use crate::implied_owners::{Evidence, ImpliedOwner, people_in_framework};
 use crate::incomplete_members::RemovedMembers;
 use crate::json::{Value, is_identifier};
@@ -30,7 +33,7 @@ use crate::name_owners::{
 };
 use crate::notices::{Notice, NoticeKind, Notices};
 use crate::owners::Owners;
-use crate::person_fields::{PersonFields, is_labelled_id, is_named_id, is_own_key};
+use crate::person_fields::{PersonFields, is_labelled_id, is_own_key};
 use crate::person_ids::is_person_id;
 use crate::place::Place;
 use crate::rules::{FieldPath, Kind, PersonForm, Rule, Rules};
@@ -498,8 +501,7 @@ impl<'a> Planner<'a> {
         let has_shared_dates = !place.is_fhir
             && place.person.is_some()
             && owners.people.is_empty()
-            && members.iter().any(|(name, _)| is_named_id(name))
-            && is_staff_or_institution(place.name);
+            && (place.has_shared_dates || is_record_of_staff_or_institution(place.name, &members));
         let has_own_id = !owners.people.is_empty() && subject_id.is_none();
         let neighbour =
             match owners.people.is_empty() && place.person.is_none() && !place.is_fhir && !has_separate_answers {
@@ -581,7 +583,8 @@ impl<'a> Planner<'a> {
                             && (may_be_somebody() || is_word_for_relative(place.name) || is_group(place.name)))
                     || has_similar_cases(&name));
             let is_shared_date = rule.is_some_and(|rule| rule.kind == Kind::Date(Shift::Earlier))
-                && (has_shared_dates || may_have_own_time && value.as_text().is_some_and(is_present_time));
+                && (has_shared_dates && rule.is_some_and(|rule| !rule.field.contains('.'))
+                    || may_have_own_time && value.as_text().is_some_and(is_present_time));
             let is_own_name = has_other_name && name == "name" && self.keys.version() == KeyVersion::Two;
             let member_place = Place {
                 // A notice names the field, and not MongoDB's wrapper around its value.
@@ -610,7 +613,10 @@ impl<'a> Planner<'a> {
                         || has_things_of_other
                         // A patient whose own id was not selected is not identified by the ids in their history.
                         || is_among_people && has_name && !is_word_for_person(&name) && !is_wrapper(&name) && value.is_array()),
-                is_among_things_of_others: has_things_of_other || place.is_among_things_of_others && is_wrapper(&name),
+                has_shared_dates,
+                is_among_things_of_others: has_things_of_other
+                    && (has_similar_cases(&name) || is_known_other(place.name))
+                    || place.is_among_things_of_others && is_wrapper(&name),
                 may_be_value: !has_field_names && place.rule.is_some(),
                 is_beside_people,
                 is_in_envelope: place.is_in_envelope || owners.is_envelope && has_id,

@@ -304,9 +304,14 @@ impl<'a> StandInWriter<'a> {
                     counts.fitting += 1;
                     counts.years += usize::from(matches!(field.kind, Kind::Date(_)) && value.len() == "2026".len());
                     let is_moved = result.as_ref().is_ok_and(|stand_in| stand_in.as_str() != value);
-                    counts.is_confirmed = counts.is_confirmed
-                        || !matches!(field.kind, Kind::Date(_))
-                        || is_moved && has_day_and_month_of(value, format) && !is_swapped();
+                    if !counts.is_confirmed
+                        && matches!(field.kind, Kind::Date(_))
+                        && is_moved
+                        && has_day_and_month_of(value, format)
+                    {
+                        counts.has_ambiguous |= is_swapped();
+                        counts.is_confirmed = !is_swapped();
+                    }
                 }
                 None => {}
             }

@@ -137,6 +137,8 @@ pub struct FormCounts {
     pub years: usize,
     /// Whether any value fits only the rule, and not the other order of the day and the month.
     pub is_confirmed: bool,
+    /// Whether a value before the first such one fits both orders.
+    pub has_ambiguous: bool,
 }
 
 /// Applies the rules of one rule set, and remembers the values that free text may repeat.

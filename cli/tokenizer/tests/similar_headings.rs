@@ -9,10 +9,22 @@ const FIELDS: &str = "id=person keep; name=remove; code=keep; Guardian?=keep";
 
 #[test]
 fn a_second_header_is_noticed_although_a_heading_has_a_digit() {
-    for header in ["patient_id,hba1c,surname", "spo2,patient_id,surname"] {
+    for header in [
+        "patient_id,hba1c,surname",
+        "spo2,patient_id,surname",
+        "mrn,q101,2025 visits",
+    ] {
         let table = format!("id,name,code\n1,Ann,B20\n{header}\n2,6.5,Lee\n");
         let result = Run::new(FIELDS).stream(table.as_bytes(), None, 64);
         assert!(matches!(result, Err(Error::OtherHeader(3))), "{header}");
+    }
+    for record in ["P2,Main Street,ID", "bray,Ismail10,ID", "P2,email,patient_id"] {
+        let table = format!("id,name,code\nP1,Ann,B20\n{record}\n");
+        assert_eq!(
+            Run::new("id=person; name=name; code=keep").hide(&table).lines().count(),
+            3,
+            "{record}"
+        );
     }
 }
 

@@ -96,7 +96,7 @@ fn a_row_with_a_plain_name_is_not_taken_for_its_users() {
 
 #[test]
 fn an_id_with_a_label_or_an_authority_needs_the_key_of_the_bare_one() {
-    for id in ["7^^^HOSP^MR", "7^^^A~7^^^B", "No. 7", "MRN:7", "ID #7"] {
+    for id in ["7^^^HOSP^MR", "7^^^A~7^^^B", "No. 7", "No.7", "MRN:7", "ID #7"] {
         let mut run = Run::with_keys(rules("mrn=person; code=keep"), true, KeyVersion::Two);
         run.release(id);
         let table = format!("mrn,code\n{id},B20\n");
@@ -131,11 +131,11 @@ fn a_note_loses_the_digits_of_a_record_number_with_any_prefix() {
 
 #[test]
 fn the_dates_of_a_doctors_record_do_not_move_with_each_patient() {
-    let record = json!({"id": 7, "dob": "1980-05-15", "doctor": {"id": 3, "created": "2020-02-03"},
+    let record = json!({"id": 7, "dob": "1980-05-15", "doctor": {"doctor_id": 3, "profile": {"created": "2020-02-03"}},
         "visits": [{"id": 3, "created": "2020-02-03"}]});
     let rules = rules("id=person; dob=birthday; created=date");
     let shown = Run::with_keys(rules, false, KeyVersion::Two).json(&record);
-    assert!(shown["doctor"].get("created").is_none(), "{shown}");
+    assert!(shown["doctor"]["profile"].get("created").is_none(), "{shown}");
     assert!(shown["visits"][0]["created"].is_string(), "{shown}");
 }
 

@@ -10,6 +10,7 @@ mod sql_columns;
 mod sql_conditions;
 mod sql_equalities;
 mod sql_joins;
+mod sql_keys;
 mod sql_parser;
 mod sql_rows;
 mod sql_sources;

@@ -16,9 +16,9 @@ const CATALOGUES: &str = "diagnoses drugs medications procedures vaccines";
 /// The words in the names of the fields by which such a catalogue is looked up.
 const CODE_WORDS: &str = "code cpt icd icd10 loinc name ndc rxnorm";
 
-/// Returns whether a `field` of a table or a `collection` is like the code of a drug.
-pub(super) fn is_code_in_catalogue(collection: &str, field: &str) -> bool {
-    ends_with_any(collection, CATALOGUES) && ends_with_any(field, CODE_WORDS)
+/// Returns whether a table can list drugs, kinds of tests or codes, instead of what patients have had.
+pub(super) fn may_be_catalogue(table: &str) -> bool {
+    ends_with_any(table, CATALOGUES) || ends_with_any(table, "tests")
 }
 
 /// Returns whether the member `name` is a stage that joins people or visits through anything but keys.
@@ -54,8 +54,8 @@ pub(super) fn is_join_without_key(name: &str, stage: &Value, rules: &Rules) -> b
                 is_key(&local, rules) || field_words(&local).first().is_some_and(|word| word == "id")
             }
             false
-                if ends_with_any(collection, CATALOGUES) && rules.is_own_key(&foreign)
-                    || is_code_in_catalogue(collection, &foreign) =>
+                if ends_with_any(collection, CATALOGUES)
+                    && (rules.is_own_key(&foreign) || ends_with_any(&foreign, CODE_WORDS)) =>
             {
                 true
             }

@@ -8,9 +8,10 @@ use sqlparser::ast::{BinaryOperator, Expr, TableFactor, Visit as _, Visitor};
 use symbolon_tokenizer::field_names::{is_foreign_key, is_shared_by_people, is_word_for_relative, is_word_for_staff};
 use symbolon_tokenizer::{Rules, field_words};
 
-use super::pipeline_joins::is_code_in_catalogue;
-use super::sql_columns::{ALL_COLUMNS, Source, Trace, Usage, column_name};
+use super::pipeline_joins::may_be_catalogue;
+use super::sql_columns::{ALL_COLUMNS, Column, Source, Trace, Usage, column_name};
 use super::sql_equalities::Equality;
+use super::sql_keys::{is_named_after, refers_to_staff_or_place, stem_of_key};
 use super::sql_parser::{last_part, with_statements};
 use super::sql_rows::has_things;
 
@@ -126,7 +127,8 @@ pub(super) fn joins_without_key(trace: &Trace, rules: &Rules) -> bool {
         .filter(|column| people.is_empty() && rules.name_person(&column.name) && !rules.is_own_key(&column.name));
     let owners: BTreeSet<&Source> = person_columns.flat_map(|column| &column.sources).collect();
     if people.is_empty() {
-        things.retain(|table| owners.iter().all(|owner| owner.table != *table) && !is_catalogue_in(trace, table));
+        things
+            .retain(|table| owners.iter().all(|owner| owner.table != *table) && !is_catalogue_in(trace, table, rules));
     }
     if things.is_empty() {
         return false;
@@ -195,17 +197,21 @@ pub(super) fn joins_without_key(trace: &Trace, rules: &Rules) -> bool {
     })
 }
 
-/// Returns whether the traced statement looks up drugs or the like in `table` by their code.
-fn is_catalogue_in(trace: &Trace, table: &str) -> bool {
-    let is_code = |source: &Source| {
-        source.table == table
-            && source
-                .column
-                .as_deref()
-                .is_some_and(|column| is_code_in_catalogue(table, column))
+/// Returns whether the traced statement only looks up drugs or the like in `table`. Notes and dates show that it has what
+/// patients have had instead.
+fn is_catalogue_in(trace: &Trace, table: &str, rules: &Rules) -> bool {
+    let is_looked_up = |source: &Source| {
+        let is_code = |column: &str| !rules.have_date_in(column) && !refers_to_staff_or_place(column);
+        source.table == table && source.column.as_deref().is_some_and(is_code)
+    };
+    let is_personal = |column: &Column| {
+        (rules.have_note_in(&column.name) || rules.have_date_in(&column.name))
+            && column.sources.iter().any(|source| source.table == table)
     };
     let mut equalities = trace.equalities.iter();
-    equalities.any(|equality| matches!(equality, Equality::Columns(pair) if pair.iter().any(is_code)))
+    may_be_catalogue(table)
+        && equalities.any(|equality| matches!(equality, Equality::Columns(pair) if pair.iter().any(is_looked_up)))
+        && !trace.columns.iter().any(is_personal)
 }
 
 /// Returns the mentions to which `links` lead from those of the `people`.
@@ -315,7 +321,10 @@ fn is_link(from: &Source, to: &Source, rules: &Rules) -> bool {
         (None, None) => return false,
     };
     let to_key = rules.is_own_key(to_column);
-    let is_reference = to_key && is_foreign_key(from_column) && !is_word_for_staff(&to.table);
+    let is_reference = to_key
+        && (is_foreign_key(from_column) || is_named_after(from_column, &to.table))
+        && !is_word_for_staff(&to.table)
+        && !(has_things(&to.table) && refers_to_staff_or_place(from_column));
     match rules.cover_people(&from.table) {
         _ if has_relative(from_column, rules) => false,
         // A natural join does not say which columns it compares.
@@ -323,27 +332,21 @@ fn is_link(from: &Source, to: &Source, rules: &Rules) -> bool {
         _ if from.table.is_empty() => to_key,
         // Visit 7 has nothing to do with patient 7.
         _ if [from_column, to_column] == ["id"; 2] && has_things(&to.table) => {
-            from.table.eq_ignore_ascii_case(&to.table)
+            !rules.cover_people(&from.table) && is_named_after(&to.table, &from.table)
         }
         true => {
-            is_key(from_column, rules) && may_have_owner(to_column, from_column, rules)
-                || is_reference && has_things(&to.table)
+            let refers_to_other =
+                refers_to_staff_or_place(to_column) || stem_of_key(to_column).is_some_and(|stem| has_things(&stem));
+            is_key(from_column, rules) && !refers_to_other || is_reference && has_things(&to.table)
         }
-        false if names_owner(from_column, rules) => names_owner(to_column, rules) || to_key,
+        false if names_owner(from_column, rules) => names_owner(to_column, rules) || to_key && !has_things(&to.table),
         false => {
-            rules.is_own_key(from_column)
-                || is_reference
-                || from_column == to_column
-                    && is_foreign_key(to_column)
-                    && !is_shared_by_people(to_column.trim_end_matches("_id"))
+            let is_common_key = from_column.eq_ignore_ascii_case(to_column)
+                && !rules.have_identity_in(to_column)
+                && stem_of_key(to_column).is_some_and(|stem| !is_shared_by_people(&stem));
+            rules.is_own_key(from_column) && !refers_to_staff_or_place(to_column) || is_reference || is_common_key
         }
     }
-}
-
-/// Returns whether a `column` that equals this `key` of the people says whose row it is, as `doctor_id` does not.
-fn may_have_owner(column: &str, key: &str, rules: &Rules) -> bool {
-    let is_word_for_owner = |word: &String| rules.cover_people(word) || ["mrn", "pat", "pt"].contains(&&**word);
-    column.eq_ignore_ascii_case(key) || is_key(column, rules) || field_words(column).iter().any(is_word_for_owner)
 }
 
 /// Returns whether a column such as `patient_id` says whose row it is.
@@ -372,7 +375,7 @@ mod tests {
     use crate::named_people::sql_columns::trace;
 
     fn is_crossed(sql: &str) -> bool {
-        let rules = Rules::parse("[fields]\nid = 'person'\npatient_id = 'person'").unwrap();
+        let rules = Rules::parse("[fields]\nid = 'person'\npatient_id = 'person'\nnote = 'text'").unwrap();
         joins_through_other_person(sql, &rules) || joins_without_key(&trace(sql, &|_, _| false).unwrap(), &rules)
     }
 
@@ -427,7 +430,7 @@ mod tests {
             ("CROSS JOIN visits v", true),
             ("JOIN visits v ON v.doctor_id = p.id", true),
             ("JOIN labs v ON v.visit_id = p.id", true),
-            ("JOIN visits v ON v.pat_no = p.id", false),
+            ("JOIN visits v ON v.user_id = p.id", false),
             ("JOIN visits v USING (ward)", true),
             ("JOIN visits v ON v.patient_id = p.id OR v.ward = p.ward", true),
             ("JOIN visits v ON v.ward = p.ward AND notes LIKE '%using%'", true),
@@ -449,15 +452,26 @@ mod tests {
             ("JOIN labs l ON l.patient_id = v.patient_id AND l.day = v.day", false),
             ("JOIN labs l USING (visit_id)", false),
             ("JOIN labs l ON l.id = v.lab_id", false),
-            ("JOIN diagnoses l ON l.code = v.code", false),
+            ("JOIN labs l ON l.VisitId = v.visitid", false),
+            ("JOIN labs l USING (csn)", false),
+            ("JOIN labs l ON l.id = v.lab", false),
+            ("JOIN visit_details l ON l.id = v.id", false),
+            ("JOIN lab_tests l ON l.code = v.test_code", false),
+            ("JOIN drugs l USING (drug_id)", false),
+            ("JOIN labs l ON l.doctor_id = v.id", true),
+            ("JOIN labs l ON l.id = v.doctor_id", true),
+            ("JOIN labs l ON l.id = v.patient_id", true),
             ("JOIN wards l ON l.floor = v.floor", false),
             ("JOIN labs l ON l.day = v.day", true),
             ("JOIN labs l ON l.doctor_id = v.doctor_id", true),
             (", labs l", true),
         ] {
-            let sql = format!("SELECT v.patient_id, l.note FROM visits v {join}");
+            let sql = format!("SELECT v.patient_id, l.label FROM visits v {join}");
             assert_eq!(is_crossed(&sql), expected, "{join}");
         }
+        assert!(is_crossed(
+            "SELECT v.patient_id, l.note FROM visits v JOIN diagnoses l USING (code)"
+        ));
     }
 
     #[test]

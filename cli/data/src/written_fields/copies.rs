@@ -1,10 +1,9 @@
 //! Notes the hidden values that a write copies to another field, whose rule would show them to later runs.
 
-use symbolon_tokenizer::is_second_id;
 use symbolon_tokenizer::json::Value;
 
 use super::FieldChecker;
-use crate::named_people::{Reach, StoredValue};
+use crate::named_people::StoredValue;
 use crate::written_paths::names_in_path;
 
 /// The operators of MongoDB that return no value of their operands.
@@ -57,28 +56,12 @@ impl FieldChecker<'_> {
     /// Checks the columns from which SQL computes the `values` that it stores.
     pub(super) fn check_copied_columns(&mut self, values: &[StoredValue]) {
         let rules = self.tokenizer.rules();
-        let mut new_owners = values.iter().filter(|value| {
-            let column = value.column.as_deref();
-            let is_copied = |(source, is_in_subquery): &(String, bool)| {
-                !is_in_subquery && (rules.name_person(source) || rules.is_own_key(source))
-            };
-            column.is_some_and(|column| rules.name_person(column) && !rules.is_own_key(column) && !is_second_id(column))
-                && !value.sources.iter().any(is_copied)
-        });
-        for owner in new_owners.clone().filter(|owner| owner.is_update) {
-            self.found.owner_changes.is_in_sql = true;
-            self.found.owner_changes.reaches_others |= owner.reach == Reach::Any;
-        }
-        let fills_rows_of_others = new_owners.any(|owner| !owner.is_update);
         for value in values {
             let Some(target) = &value.column else { continue };
             for (source, is_in_subquery) in &value.sources {
                 self.check_copy(source, target);
                 // A note loses only the values of its own person.
-                if (*is_in_subquery || fills_rows_of_others && !value.is_update)
-                    && self.has_note(target)
-                    && rules.have_hidden_values_in(source)
-                {
+                if *is_in_subquery && self.has_note(target) && rules.have_hidden_values_in(source) {
                     self.found.copied_field.get_or_insert_with(|| source.clone());
                 }
             }

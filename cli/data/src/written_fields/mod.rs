@@ -2,6 +2,7 @@
 
 mod copies;
 mod false_values;
+mod owner_changes;
 mod replacements;
 
 use std::collections::BTreeSet;
@@ -13,9 +14,9 @@ use symbolon_tokenizer::{
     with_usual_prefixes,
 };
 
+use self::owner_changes::OwnerChanges;
 use crate::disguised_stand_ins::{decoded_bytes, has_divided_number};
 use crate::fhir_patches::{has_inline_resource, is_reading_operation, patched_resources, replaces_shown_resource};
-use crate::moved_records::OwnerChanges;
 use crate::named_people::{
     ASSIGNING_OPERATORS, PEOPLE_MAX, Reach, StoredValue, assignments, bound_values, has_parameters,
     has_syntax_of_storing, is_call, may_have_statement, resembles_storing, stored_values, with_bound_values,
@@ -23,7 +24,7 @@ use crate::named_people::{
 use crate::replaced_members::is_replacing_statement;
 use crate::update_expressions::updated_attributes;
 use crate::write_conditions::{
-    may_be_abbreviation, may_have_condition, reach_of_condition, reach_of_mutation, widens_selection,
+    is_condition, may_be_abbreviation, reach_of_condition, reach_of_mutation, widens_selection,
 };
 use crate::write_scripts::{defines_variables, is_write_command, is_write_script, names_in};
 use crate::written_dates::{DatePlace, WrittenDates, date_in_items, is_searching_call, only_finds_records};
@@ -118,6 +119,8 @@ pub(crate) struct FieldChecker<'a> {
     is_in_condition: bool,
     /// Whether the current value is in a part of the request that stores nothing, such as the parameters of a query.
     is_in_read: bool,
+    /// Whether the current value is in one of several items of a list, which can be about different people.
+    is_in_bulk: bool,
     /// Whether all names of the request count as being in a note, because a placeholder may have any of them.
     has_checked_all_names: bool,
     /// Whether the request only looks for records.
@@ -148,6 +151,7 @@ impl<'a> FieldChecker<'a> {
             is_parameter: false,
             is_in_condition: false,
             is_in_read: false,
+            is_in_bulk: false,
             has_checked_all_names: false,
             is_search: false,
             may_be_search: false,
@@ -274,6 +278,9 @@ impl<'a> FieldChecker<'a> {
                         && !may_have_statement(field)
                         && self.path.last().is_some_and(|name| name != "value");
                     self.note_text(field, text.as_str(), is_paired);
+                    if is_paired {
+                        self.note_owner(field, text.as_str());
+                    }
                     if is_paired && !self.is_in_read && !self.may_be_search {
                         let place = DatePlace {
                             parents: &self.path,
@@ -284,7 +291,8 @@ impl<'a> FieldChecker<'a> {
                             .dates
                             .add_unreadable(self.tokenizer.rules(), &place, text.as_str());
                     }
-                    let is_condition = may_have_condition(field) && !self.tokenizer.rules().have_rule_for(field);
+                    let is_condition =
+                        is_condition(field, text.as_str()) && !self.tokenizer.rules().have_rule_for(field);
                     if is_condition {
                         self.found.notes.extend_reach(reach_of_condition(text.as_str()));
                     }
@@ -309,13 +317,14 @@ impl<'a> FieldChecker<'a> {
                 {
                     self.check_bound_values(statement, &Value::Array(values.to_vec()));
                 }
-                let outer_place = (self.is_parameter, self.is_in_read);
+                let outer_place = (self.is_parameter, self.is_in_read, self.is_in_bulk);
+                self.is_in_bulk |= items.len() > 1 && items.iter().all(|item| item.member("op").is_none());
                 self.is_in_read |= is_query_with_values(items);
                 self.is_parameter |= items.first().and_then(Value::as_text).is_some_and(resembles_storing);
                 items
                     .iter()
                     .for_each(|item| self.check_member(field, item, is_embedded));
-                (self.is_parameter, self.is_in_read) = outer_place;
+                (self.is_parameter, self.is_in_read, self.is_in_bulk) = outer_place;
             }
             Value::Object(members) => {
                 let targets: Vec<&str> = self.targets_among(members).take(TARGETS_MAX).collect();
@@ -325,10 +334,7 @@ impl<'a> FieldChecker<'a> {
                 self.is_in_read |= only_reads(members);
                 let people = Some(self.notes.people_of_record(members)).filter(|people| !people.is_empty());
                 let outer_people = people.map(|people| std::mem::replace(&mut self.record_people, people));
-                if self.found.may_update && !self.is_in_read && !self.may_be_search {
-                    self.notes
-                        .note_owners(members, self.is_in_condition, &mut self.found.owner_changes);
-                }
+                self.check_owner_of_record(members);
                 self.check_statements(value);
                 let attributes = updated_attributes(value);
                 self.found.has_unparsed_write |= attributes.is_none() && !self.restored.is_empty();
@@ -366,6 +372,7 @@ impl<'a> FieldChecker<'a> {
                             let Value::Scalar(text) = text else { continue };
                             for target in &targets {
                                 self.note_value(target, text.as_str());
+                                self.note_owner(target, text.as_str());
                                 self.check_kept(target, text.as_str());
                             }
                         }
@@ -548,6 +555,7 @@ impl<'a> FieldChecker<'a> {
         let (stored, has_values) = (stored_values(text, self.tokenizer.rules()), !self.restored.is_empty());
         self.note_stored_values(stored.as_deref().unwrap_or_default());
         self.check_copied_columns(stored.as_deref().unwrap_or_default());
+        self.note_owners_in_sql(stored.as_deref().unwrap_or_default());
         self.found.has_whole_record |= is_replacing_statement(text);
         for value in stored.iter().flatten().filter(|_| has_values) {
             let text = value.literals.join(" ");
@@ -580,6 +588,7 @@ impl<'a> FieldChecker<'a> {
             Some(pairs) => {
                 for (field, value) in pairs {
                     self.note_value(field, value);
+                    self.note_owner(field, value);
                     self.check_kept(field, value);
                 }
             }

@@ -424,12 +424,13 @@ impl IssuedStandIns {
     fn find_cut_token<'t>(&self, argument: &'t str) -> Option<&'t str> {
         const SEARCHES_MAX: usize = 16;
         let is_token = |(position, fragment): &(usize, &str)| {
+            // Other services have ids such as `tkn_2a7…`.
+            let has_usual_start = fragment.starts_with("TKN") && !fragment.contains(' ');
+            let repaired = fragment.replace([' ', '_'], "-");
+            let repaired = with_usual_prefixes(&repaired);
             *position >= SEARCHES_MAX
-                || fragment.contains(|sign: char| sign.is_ascii_digit() || sign == '_')
-                || self
-                    .originals
-                    .iter()
-                    .any(|(token, _)| token.starts_with(&*with_usual_prefixes(&fragment.replace(' ', "-"))))
+                || has_usual_start && fragment.contains(|sign: char| sign.is_ascii_digit() || sign == '_')
+                || self.originals.iter().any(|(token, _)| token.starts_with(&*repaired))
         };
         find_damaged_tokens(argument)
             .enumerate()

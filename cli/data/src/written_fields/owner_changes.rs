@@ -1,0 +1,111 @@
+//! Notes the writes that give a record or its note to another person. A later run would look for the new person's values in
+//! that note, and so would show the first one's.
+
+use std::collections::BTreeSet;
+
+use symbolon_tokenizer::field_names::{is_word_for_patient, is_word_for_relative, refers_to_relative};
+use symbolon_tokenizer::json::Value;
+use symbolon_tokenizer::{PersonToken, Rules, is_second_id};
+
+use super::FieldChecker;
+use crate::named_people::{Reach, StoredValue};
+
+/// What a request says about the people of the records that it changes.
+#[derive(Default)]
+pub(crate) struct OwnerChanges {
+    /// Whether it stores a person's id in a record that exists, or in the copy of one.
+    sets_owner: bool,
+    /// Those people, as far as it states their ids.
+    new_owners: BTreeSet<PersonToken>,
+    /// Whether that record is known to be another person's, or may be anybody's.
+    has_other_owner: bool,
+    /// The people whom it names only as relatives or contacts.
+    relatives: BTreeSet<PersonToken>,
+}
+
+impl OwnerChanges {
+    /// Returns whether a record gets another person. The request names these `people`, or has the keys of their records.
+    pub(crate) fn has_any(&self, people: &BTreeSet<PersonToken>) -> bool {
+        let people = &(people - &self.relatives) | &self.new_owners;
+        self.has_other_owner || self.sets_owner && people.len() > 1
+    }
+}
+
+impl FieldChecker<'_> {
+    /// Notes a `text` that goes to `field`, if that says whose a record is.
+    pub(super) fn note_owner(&mut self, field: &str, text: &str) {
+        if !self.may_change_owner() || self.is_in_bulk {
+            return;
+        }
+        let rules = self.tokenizer.rules();
+        let is_patient = |name: &str| is_word_for_patient(name) && rules.cover_people(name);
+        let is_reference = rules.is_own_key(field) && self.path.iter().any(|name| is_patient(name));
+        let id = text.trim_matches(['"', '\'']);
+        // In a query, the field can have a condition such as `in.(7,8)`.
+        let is_id = !id.is_empty() && id.chars().all(|sign| sign.is_alphanumeric() || sign == '-');
+        if is_id && (is_owner_field(field, rules) || is_patient(field) && !is_second_id(field) || is_reference) {
+            let (person, is_relative) = (self.notes.person_with_id(id), self.is_in_relative());
+            let changes = &mut self.found.owner_changes;
+            changes.sets_owner |= !is_relative;
+            match is_relative {
+                true => changes.relatives.insert(person),
+                false => changes.new_owners.insert(person),
+            };
+        }
+    }
+
+    /// Checks the `members` of an object in a list, which have both the key of a record and its person.
+    pub(super) fn check_owner_of_record(&mut self, members: &[(String, Value)]) {
+        if self.is_in_bulk && self.may_change_owner() && !self.is_in_relative() {
+            self.found.owner_changes.has_other_owner |= self.notes.has_key_of_other_person(members);
+        }
+    }
+
+    /// Notes the `values` of an SQL statement that change a person field, or that fill it beside a copied note.
+    pub(super) fn note_owners_in_sql(&mut self, values: &[StoredValue]) {
+        let rules = self.tokenizer.rules();
+        let copies_note = values.iter().any(|value| {
+            value.column.as_deref().is_some_and(|column| self.has_note(column))
+                && value
+                    .sources
+                    .iter()
+                    .any(|(source, _)| rules.have_hidden_values_in(source))
+        });
+        for value in values {
+            let is_null = value.sources.is_empty() && value.literals == ["NULL"];
+            let is_copied = |(source, _): &(String, bool)| rules.name_person(source) || rules.is_own_key(source);
+            if value
+                .column
+                .as_deref()
+                .is_some_and(|column| is_owner_field(column, rules))
+                && !is_null
+                && (value.is_update || copies_note && !value.sources.iter().any(is_copied))
+            {
+                let ids = value.literals.iter().filter(|_| value.sources.is_empty());
+                self.found
+                    .owner_changes
+                    .new_owners
+                    .extend(ids.map(|id| self.notes.person_with_id(id)));
+                self.found.owner_changes.sets_owner = true;
+                self.found.owner_changes.has_other_owner |= value.reach == Reach::Any;
+            }
+        }
+    }
+
+    fn may_change_owner(&self) -> bool {
+        self.found.may_update && !(self.is_in_read || self.is_in_condition || self.may_be_search)
+    }
+
+    fn is_in_relative(&self) -> bool {
+        self.path
+            .iter()
+            .any(|name| is_word_for_relative(name) || refers_to_relative(name) || name.contains("contact"))
+    }
+}
+
+/// Returns whether a field is like `patient_id`. A record number can be corrected.
+fn is_owner_field(field: &str, rules: &Rules) -> bool {
+    rules.name_person(field)
+        && !rules.is_own_key(field)
+        && (!is_second_id(field) || rules.is_only_person_field(field) && !rules.name_person("id"))
+}
