@@ -8,6 +8,7 @@ use time::OffsetDateTime;
 
 use crate::dates::{date_and_time, ticks_per_day};
 use crate::patterns::is_part_of_other_value;
+use crate::quick_search::{digit_run_lengths, has_two_numbers};
 
 const MONTHS: [&str; 12] = [
     "jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec",
@@ -96,8 +97,8 @@ pub(crate) fn possible_days(birthday: &str) -> Vec<String> {
         Ok(ticks) if ticks.unsigned_abs() < 10_000_000_000 => vec![ticks, ticks.div_euclid(1_000)],
         Ok(ticks) => vec![ticks.div_euclid(1_000)],
         Err(_)
-            if let [first, second, third] = *birthday.split(['/', '-', '.']).collect::<Vec<_>>()
-                && birthday.len() == "80/05/15".len()
+            if birthday.len() == "80/05/15".len()
+                && let [first, second, third] = *birthday.split(['/', '-', '.']).collect::<Vec<_>>()
                 && first.len() == 2 =>
         {
             return vec![format!("{second}/{third}/{first}")];
@@ -152,7 +153,10 @@ pub(crate) fn find_unix_birthday<'a>(birthday: &'a str, text: &'a str) -> impl I
 
 /// Returns the ranges of `birthday` in `text`. Both are folded.
 pub(crate) fn find_birthday<'a>(birthday: &'a str, text: &'a str) -> impl Iterator<Item = Range<usize>> + 'a {
-    let (mut wanted, mut position) = (None, 0);
+    // A date in one number has six or eight digits, and a time of day can follow those.
+    let may_have_date =
+        has_two_numbers(text) || digit_run_lengths(text).any(|length| matches!(length, 6 | 8 | 12 | 14));
+    let (mut wanted, mut position) = (None, if may_have_date { 0 } else { text.len() });
     std::iter::from_fn(move || {
         loop {
             let date = DATE.find_at(text, position)?;

@@ -79,7 +79,8 @@ fn parse_row_with(text: &str, separator: char, is_last: bool, may_have_return: b
             });
             rest = after.trim_start_matches(' ');
         } else {
-            let mut ends = rest.match_indices([separator, '\r', '\n']).map(|(end, _)| end);
+            // All separators are ASCII.
+            let mut ends = memchr::memchr3_iter(separator as u8, b'\r', b'\n', rest.as_bytes());
             let is_inside_cell = |after: &str| {
                 may_have_return && after.len() > 1 && after.starts_with('\r') && !after.starts_with("\r\n")
             };

@@ -1,7 +1,6 @@
 //! Reads dates in many formats, moves them, and writes them back in the same format.
 
 use std::borrow::Cow;
-use std::fmt::Write as _;
 use std::ops::Range;
 use std::sync::LazyLock;
 
@@ -12,9 +11,10 @@ use crate::keys::{KeyVersion, Person};
 use crate::notices::NoticeKind;
 use crate::time_of_day::{is_precise, is_time_of_day, minutes_in_utc, with_neutral_offset};
 
+const ISO_FORMAT: &str = "YYYY-MM-DD";
 /// The formats that are always accepted, because they cannot be mistaken for another.
 const UNAMBIGUOUS_FORMATS: [&str; 9] = [
-    "YYYY-MM-DD",
+    ISO_FORMAT,
     "DD.MM.YYYY",
     "YYYY/MM/DD",
     "YYYY.MM.DD",
@@ -159,7 +159,7 @@ impl Shift {
             return Ok(write(&format, moved));
         }
         // An offset tells whether the real day had summer time, and a few such days tell the shift.
-        let neutral_time = with_neutral_offset(time, format == "YYYY-MM-DD").filter(|_| version == KeyVersion::Two);
+        let neutral_time = with_neutral_offset(time, format == ISO_FORMAT).filter(|_| version == KeyVersion::Two);
         Ok(write(&format, moved) + neutral_time.as_deref().unwrap_or(time))
     }
 
@@ -254,7 +254,8 @@ pub(crate) fn find_all_iso_dates(text: &str) -> impl Iterator<Item = (Range<usiz
             false => date.range(),
         }
     };
-    DATE.find_iter(text).map(without_range).filter_map(|range| {
+    let dates = DATE.find_iter(if text.contains('-') { text } else { "" });
+    dates.map(without_range).filter_map(|range| {
         let word_before = text[..range.start].strip_suffix(['-', '/']).unwrap_or_default();
         let word_after = text[range.end..].strip_prefix('-').unwrap_or_default();
         let is_date_at = |range: Range<usize>| text.get(range).is_some_and(|other| is_date(other, None));
@@ -315,6 +316,12 @@ pub(crate) fn is_present_time(text: &str) -> bool {
 /// Parses `text`, and returns its format, its date and its time of day. If the year ends the stated `format`, it may have
 /// two digits or four.
 fn parse_any<'a>(text: &'a str, format: Option<&'a str>) -> Option<(Cow<'a, str>, Date, &'a str)> {
+    // Most dates have this form, which is read faster without interpreting a format.
+    if format.is_none()
+        && let Some(([year, month, day], time)) = iso_parts(text)
+    {
+        return date_with_time([year, month, day], time).map(|date| (Cow::Borrowed(ISO_FORMAT), date, time));
+    }
     let other_year = || {
         let start = format?.trim_end_matches('Y');
         let year = match format?.len() - start.len() {
@@ -333,6 +340,22 @@ fn parse_any<'a>(text: &'a str, format: Option<&'a str>) -> Option<(Cow<'a, str>
     let usual_formats = format.into_iter().chain(other_formats).map(Cow::Borrowed);
     let mut formats = usual_formats.chain(std::iter::once_with(other_year).flatten());
     formats.find_map(|format| parse(&format, text).map(|(date, time)| (format, date, time)))
+}
+
+/// Returns the numbers of a `text` that begins like `2026-03-01`, and the rest.
+fn iso_parts(mut text: &str) -> Option<([u16; 3], &str)> {
+    let year = take_number(&mut text, 4, 4)?;
+    let mut take_part = || {
+        text = text.strip_prefix('-')?;
+        take_number(&mut text, 2, 2)
+    };
+    Some(([year, take_part()?, take_part()?], text))
+}
+
+/// Returns the date with these numbers, if it exists and only a `time` of day follows it.
+fn date_with_time([year, month, day]: [u16; 3], time: &str) -> Option<Date> {
+    let date = Date::from_calendar_date(year.into(), Month::try_from(month as u8).ok()?, day as u8).ok()?;
+    (time.is_empty() || is_time_of_day(time)).then_some(date)
 }
 
 /// Returns whether `format` names a year, a month and a day once each, or is a Unix time.
@@ -433,19 +456,28 @@ fn take_month_name(text: &mut &str) -> Option<Month> {
 
 fn write(format: &str, date: Date) -> String {
     let mut text = String::with_capacity(4 * format.len());
+    let year = date.year().unsigned_abs();
     for part in parts(format) {
-        // Writing to a string cannot fail.
-        let _ = match part {
-            Part::Year => write!(text, "{:04}", date.year()),
-            Part::ShortYear => write!(text, "{:02}", date.year() % 100),
-            Part::Month => write!(text, "{:02}", u8::from(date.month())),
-            Part::MonthName => write!(text, "{:.3}", date.month().to_string()),
-            Part::FullMonthName => write!(text, "{}", date.month()),
-            Part::Day => write!(text, "{:02}", date.day()),
-            Part::Separator(sign) => text.write_char(sign),
-        };
+        match part {
+            Part::Year => push_digits(&mut text, year, &[1000, 100, 10, 1]),
+            Part::ShortYear => push_digits(&mut text, year, &[10, 1]),
+            Part::Month => push_digits(&mut text, u8::from(date.month()).into(), &[10, 1]),
+            Part::MonthName => text.extend(date.month().to_string().chars().take(3)),
+            Part::FullMonthName => text.push_str(&date.month().to_string()),
+            Part::Day => push_digits(&mut text, date.day().into(), &[10, 1]),
+            Part::Separator(sign) => text.push(sign),
+        }
     }
     text
+}
+
+/// Appends the digits of `number` at these decimal `places`.
+fn push_digits(text: &mut String, number: u32, places: &[u32]) {
+    text.extend(
+        places
+            .iter()
+            .filter_map(|place| char::from_digit(number / place % 10, 10)),
+    );
 }
 
 /// Returns whether a `date` has its day and its month in digits, and its year where `format` has it. Only such a date can
@@ -460,11 +492,8 @@ pub(crate) fn has_day_and_month_of(date: &str, format: Option<&str>) -> bool {
 
 /// Returns whether `text` would be a date if the day and the month of `format` changed places.
 pub(crate) fn is_swapped_date(text: &str, format: &str) -> bool {
-    if let [year, month, day] = *text.get(..10).unwrap_or_default().split('-').collect::<Vec<_>>()
-        && year.len() == 4
-        && !format.starts_with("YYYY-DD")
-    {
-        return is_date(&format!("{year}-{day}-{month}{}", &text[10..]), None);
+    if let Some(([year, month, day], time)) = iso_parts(text).filter(|_| !format.starts_with("YYYY-DD")) {
+        return date_with_time([year, day, month], time).is_some();
     }
     let swapped = format
         .split("DD")

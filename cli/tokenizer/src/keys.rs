@@ -272,7 +272,8 @@ impl PersonToken {
 
 impl fmt::Display for PersonToken {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{PREFIX}{}", self.letters())
+        formatter.write_str(PREFIX)?;
+        formatter.write_str(self.letters())
     }
 }
 

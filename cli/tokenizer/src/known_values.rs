@@ -19,6 +19,7 @@ use crate::ordinary_words::{
     CONNECTIVES, PARTICLES, TITLES, has_word_of_name, without_credentials, without_words_for_places,
 };
 use crate::person_ids::is_person_id;
+use crate::quick_search::starts_of;
 use crate::recent::Recent;
 use crate::rules::Kind;
 use crate::spread_names::{neighbouring_values, separated_values, values_in_columns};
@@ -285,12 +286,8 @@ impl KnownValues {
         };
         let folded = FoldedText::new(text);
         let find = |value: &str, class, findings: &mut Vec<Finding>| {
-            // This is much faster than preparing the search for all matches.
-            if !folded.text.contains(value) {
-                return;
-            }
-            let matches = folded.text.match_indices(value);
-            let ranges = matches.filter_map(|(start, _)| folded.whole_words(start..start + value.len()));
+            let ranges =
+                starts_of(value, &folded.text).filter_map(|start| folded.whole_words(start..start + value.len()));
             let room = (REPLACEMENTS_MAX + 1).saturating_sub(findings.len());
             findings.extend(
                 ranges
@@ -348,10 +345,12 @@ impl KnownValues {
             let to_finding = |range| Finding::new(range, known.replacement(*class));
             match class {
                 ValueClass::Name => {
-                    let ranges = find_with_other_punctuation(value, &folded, text)
-                        .chain(find_with_umlauts(value, text))
-                        .chain(find_single_characters(value, &unspaced_names, text));
-                    names.extend(ranges.map(to_finding));
+                    find_with_other_punctuation(value, &folded, text).for_each(|range| names.push(to_finding(range)));
+                    if !text.is_ascii() {
+                        let ranges =
+                            find_with_umlauts(value, text).chain(find_single_characters(value, &unspaced_names, text));
+                        names.extend(ranges.map(to_finding));
+                    }
                 }
                 ValueClass::Display => {
                     names.extend(find_single_characters(value, &unspaced_names, text).map(to_finding))
@@ -365,7 +364,12 @@ impl KnownValues {
         }
         let own_words = || known.names().flat_map(words).take(NAME_WORDS_MAX);
         let mut has_joined_name = false;
-        for first in own_words().filter(|word| folded.text.contains(word)) {
+        // Only a word that touches another one can begin a joined name.
+        let is_joined = |word: &&str| {
+            let mut rests = starts_of(word, &folded.text).filter_map(|start| folded.text.get(start + word.len()..));
+            rests.any(|rest| rest.starts_with(|sign: char| !sign.is_ascii_whitespace()))
+        };
+        for first in own_words().filter(is_joined) {
             for second in own_words() {
                 let (name, count) = ([first, second].concat(), names.len());
                 find(&name, ValueClass::Name, &mut names);

@@ -57,6 +57,7 @@ mod positions;
 pub mod prompt;
 pub mod proposal;
 pub mod python;
+mod quick_search;
 mod reader;
 mod recent;
 mod record_forms;

@@ -140,7 +140,7 @@ pub(crate) fn joins_two_names(text: &str, range: Range<usize>) -> bool {
 /// Finds the words with an umlaut that a folded `name` writes with two letters, as Mueller does Müller.
 pub(crate) fn find_with_umlauts<'a>(name: &'a str, text: &'a str) -> impl Iterator<Item = Range<usize>> + 'a {
     static WORD: LazyLock<Regex> = LazyLock::new(|| crate::compile(r"\p{L}*[äöüøåÄÖÜØÅ]\p{L}*"));
-    let may_match = !text.is_ascii() && ["aa", "ae", "oe", "ue"].iter().any(|letters| name.contains(letters));
+    let may_match = ["aa", "ae", "oe", "ue"].iter().any(|letters| name.contains(letters));
     let matches = WORD.find_iter(if may_match { text } else { "" });
     let is_in_name = move |word: &regex::Match<'_>| {
         let spellings = without_umlauts(word.as_str());

@@ -10,6 +10,7 @@ use regex::{Captures, Regex};
 use time::Date;
 
 use crate::dates::day_of;
+use crate::quick_search::has_two_numbers;
 use crate::rules::Rules;
 use crate::units::starts_with_unit;
 
@@ -87,7 +88,7 @@ impl NamedDate {
 /// Returns the dates with an English month, and those in digits whose year has four. The `rules` may state whether the day or
 /// the month comes first.
 pub(crate) fn find_note_dates(text: &str, rules: &Rules, count_max: usize) -> Vec<NoteDate> {
-    if !text.bytes().any(|byte| byte.is_ascii_digit()) {
+    if !has_two_numbers(text) {
         return Vec::new();
     }
     let named = dates_with_month_names(text).filter(|date| date.is_english);

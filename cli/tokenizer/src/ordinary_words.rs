@@ -141,6 +141,13 @@ const CREDENTIALS: [&str; 10] = ["DO", "OD", "PA", "PA-C", "NP", "RN", "PT", "OT
 /// Returns whether a folded `value` only says that there is none. Parent and Self are surnames too, so it matters whether
 /// it `is_name`.
 pub(crate) fn is_placeholder(value: &str, is_name: bool) -> bool {
+    // Most ids and addresses end here, because no word of a placeholder has a digit.
+    if words(value)
+        .next()
+        .is_some_and(|word| word.contains(|sign: char| sign.is_ascii_digit()))
+    {
+        return false;
+    }
     let is_placeholder_word = |word| PLACEHOLDERS.contains(&word) || PLACEHOLDER_WORDS.contains(&word);
     let could_be_placeholder = || words(value).nth(1).is_some() || PLACEHOLDERS.contains(&value);
     ["(blank)", "(empty)", "(none)", "(unknown)", "[redacted]", "[removed]"].contains(&value)

@@ -315,6 +315,7 @@ impl<'a> Planner<'a> {
             && self.keys.version() == KeyVersion::Two;
         // A guardian's record has the `patient_id` of their ward, but a name of its own.
         let is_of_relative = self.keys.version() == KeyVersion::Two
+            && place.person.is_some()
             && is_word_for_relative(place.name)
             && place
                 .person

@@ -11,6 +11,7 @@ use crate::field_names::is_word_for_person;
 use crate::field_words::field_words;
 use crate::keys::{KeyVersion, find_tokens};
 use crate::numbers::{check_digit, digits_of};
+use crate::quick_search::has_digits;
 use crate::rules::Kind;
 use crate::text::{Finding, FoldedText, Replacement};
 use crate::units::{starts_with_short_unit, starts_with_unit};
@@ -49,6 +50,8 @@ const NUMBER_FORMS: [(&str, Check); 14] = [
     (r"\b0\d{2,4}[ /-]\d{5,8}", |_| true),
     (r"\b0\d{2,4}[ /-]\d{3,4}[ -]\d{3,4}", |text| !is_list_of_times(text)),
 ];
+/// The fewest digits that a number of these forms has.
+const NUMBER_DIGITS_MIN: usize = 8;
 
 fn compile_form(form: &str) -> Regex {
     crate::compile(&format!(r"(?-u:(?:{form})\b)"))
@@ -72,16 +75,16 @@ pub(crate) fn find_patterns(text: &str, version: KeyVersion, are_known: impl Fn(
         text[..email.start()].ends_with('\\')
             && ["n@", "r@", "t@"].iter().any(|start| email.as_str().starts_with(start))
     };
+    let may_have_email = text.contains('@') || !text.is_ascii();
     let emails = EMAIL
-        .find_iter(text)
+        .find_iter(if may_have_email { text } else { "" })
         .filter(|email| !is_escape(email) && !is_shorthand(email.as_str()) && !has_token_as_user(email.as_str()));
     let emails = emails.take(REPLACEMENTS_MAX + 1);
     let mut findings: Vec<Finding> = emails
         .map(|email| finding(without_opening(text, without_negation(text, email.range())), Kind::Id))
         .collect();
     // East Asian keyboards type digits, hyphens and spaces in full width.
-    let folded = text
-        .contains(|sign| matches!(sign, '０'..='９' | '－' | '\u{3000}'))
+    let folded = (!text.is_ascii() && text.contains(|sign| matches!(sign, '０'..='９' | '－' | '\u{3000}')))
         .then(|| FoldedText::new(text));
     for number in folded
         .iter()
@@ -110,6 +113,9 @@ fn find_numbers(text: &str, version: KeyVersion, are_known: impl Fn(&str) -> boo
         |range, kind| Finding::new(range, Replacement::Field(kind, None)),
         Vec::new(),
     );
+    if !has_digits(text, NUMBER_DIGITS_MIN) {
+        return findings;
+    }
     // An underscore ends a number, as in Markdown and in the names of files.
     let without_underscores = text.contains('_').then(|| text.replace('_', "*"));
     let text = without_underscores.as_deref().unwrap_or(text);
@@ -545,7 +551,7 @@ pub(crate) fn is_part_of_other_value(text: &str, range: Range<usize>) -> bool {
 
     let start = range.start.saturating_sub(UUID_BYTES);
     let surroundings = text.as_bytes().get(start..text.len().min(range.end + UUID_BYTES));
-    let mut uuids = UUID.find_iter(surroundings.unwrap_or_default());
+    let mut uuids = UUID.find_iter(surroundings.filter(|bytes| bytes.contains(&b'-')).unwrap_or_default());
     let is_in_uuid = uuids.any(|uuid| start + uuid.start() < range.end && range.start < start + uuid.end());
     let is_formatted = digits.contains('(') || digits.matches('-').count() > 1;
     (is_fraction || has_fraction) && !is_formatted || is_in_uuid && range.len() < UUID_BYTES

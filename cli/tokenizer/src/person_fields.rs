@@ -435,8 +435,9 @@ fn with_word_for_person_first(name: &str) -> Cow<'_, str> {
         .filter(|column| column.len() < name.len() && precedes_person(column))
         .unwrap_or(name);
     // Django joins the names of a lookup with two underscores.
-    let name = name
-        .rfind("__patient")
+    let name = Some(name)
+        .filter(|name| name.len() >= "__patient".len() && name.contains('_'))
+        .and_then(|name| name.rfind("__patient"))
         .map_or(name, |start| &name[start + "__".len()..]);
     let name = without_key_word(
         name.rsplit_once('.')

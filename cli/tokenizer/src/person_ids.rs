@@ -141,7 +141,7 @@ pub(crate) fn is_rounded(text: &str) -> bool {
     // With neither a fraction nor a plus sign, it could be a hexadecimal id.
     static SCIENTIFIC: LazyLock<Regex> =
         LazyLock::new(|| crate::compile(r"^[0-9]+(?:[.,][0-9]+[Ee]\+?|[Ee]\+)[0-9]+$"));
-    SCIENTIFIC.is_match(text)
+    text.contains(['e', 'E']) && SCIENTIFIC.is_match(text)
 }
 
 /// Returns the id of the person to whom a link leads, as in `https://clinic.example/patients/7/` or `Patient/7`.

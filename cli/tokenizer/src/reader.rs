@@ -223,7 +223,7 @@ impl RecordReader {
 
     fn advance(&mut self, length: usize) {
         let text = &self.unread()[..length];
-        let line_feeds = text.bytes().filter(|byte| *byte == b'\n').count();
+        let line_feeds = memchr::memchr_iter(b'\n', text.as_bytes()).count();
         self.line_count += line_feeds.max(usize::from(text.ends_with('\r')));
         self.position += length;
     }

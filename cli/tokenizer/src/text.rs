@@ -184,7 +184,9 @@ fn with_voicing_mark(kana: char, after: &str) -> char {
 
 /// Returns whether folding changes only the case of `text`, which is much faster.
 fn folds_in_place(text: &str) -> bool {
-    text.bytes().all(|byte| matches!(byte, b' '..=b'~') && byte != b'+') && !text.contains("  ")
+    // Without an early end, the compiler examines many bytes at once.
+    let is_plain = |byte: u8| matches!(byte, b' '..=b'~') & (byte != b'+');
+    text.bytes().fold(true, |all, byte| all & is_plain(byte)) && !text.contains("  ")
 }
 
 /// Returns the form of a value in which it is searched for.

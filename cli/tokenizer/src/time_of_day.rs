@@ -62,7 +62,8 @@ pub(crate) fn minutes_in_utc(time: &str) -> Option<i32> {
 /// [`NEUTRAL_OFFSETS`], so that the time keeps its order with birthdays and other plain dates. `is_iso` says whether
 /// its date has the format that programs write.
 pub(crate) fn with_neutral_offset(time: &str, is_iso: bool) -> Option<String> {
-    if !time.contains(':')
+    if !time.is_empty()
+        && !time.contains(':')
         && let Some((_, [gap, hour, minute, second, offset])) = COMPACT_TIME.captures(time).map(|parts| parts.extract())
     {
         let neutral = with_neutral_offset(&format!("T{hour}:{minute}:{second}{offset}"), true)?;

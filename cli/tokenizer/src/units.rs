@@ -53,5 +53,12 @@ pub(crate) fn without_dose(name: &str) -> &str {
             r"[ (][0-9][0-9.,/-]* ?(?:(?i:{CERTAIN_UNITS}|{SHORT_UNITS})(?-u:\b)|%)"
         ))
     });
-    &name[..DOSE.find(name).map_or(name.len(), |dose| dose.start())]
+    let has_number = name
+        .as_bytes()
+        .windows(2)
+        .any(|pair| matches!(pair, [b' ' | b'(', b'0'..=b'9']));
+    &name[..has_number
+        .then(|| DOSE.find(name))
+        .flatten()
+        .map_or(name.len(), |dose| dose.start())]
 }

@@ -11,6 +11,7 @@ use crate::escapes::unescape;
 use crate::json::Value;
 use crate::known_person::BARE_DIGITS_MIN;
 use crate::numbers::{digits_of, without_country_code};
+use crate::quick_search::has_digits;
 use crate::text::is_unspaced;
 use crate::units::starts_with_unit;
 use crate::value_classes::ValueClass;
@@ -129,9 +130,9 @@ pub(crate) fn find_street<'a>(street: &'a str, text: &'a str) -> impl Iterator<I
         ["road", "rd"],
         ["street", "st"],
     ];
-    let parts = street.trim_end_matches('.').rsplit_once(' ');
-    let parts =
-        parts.filter(|(start, _)| start.starts_with(char::is_numeric) && start.contains(' ') && text.contains(start));
+    let parts = Some(street).filter(|street| street.starts_with(char::is_numeric));
+    let parts = parts.and_then(|street| street.trim_end_matches('.').rsplit_once(' '));
+    let parts = parts.filter(|(start, _)| start.contains(' ') && text.contains(start));
     parts.into_iter().flat_map(move |(start, ending)| {
         let endings = ENDINGS.iter().filter(move |forms| forms.contains(&ending)).flatten();
         endings.flat_map(move |ending| {
@@ -220,6 +221,9 @@ fn is_code(value: &str) -> bool {
 
 /// Returns the digits of each phone number in a `value` such as `608-555-0142 x12` that has more than that.
 fn numbers_among(value: &str) -> Vec<String> {
+    if !has_digits(value, BARE_DIGITS_MIN) || value.bytes().all(|byte| byte.is_ascii_digit()) {
+        return Vec::new();
+    }
     let parts = value.split(|sign: char| sign.is_alphabetic() || ",;".contains(sign));
     let parts = parts
         .flat_map(|part| part.split(" / "))
@@ -271,8 +275,8 @@ pub(crate) fn find_with_other_separators<'a>(value: &'a str, text: &'a str) -> i
     let signs = move || value.chars().filter(|sign| sign.is_alphanumeric());
     let has_letter = value.contains(char::is_alphabetic);
     let is_distinctive = value.len() <= VALUE_BYTES_MAX
-        && value.contains(char::is_numeric)
         && !value.contains('@')
+        && value.contains(char::is_numeric)
         && signs().count() >= SIGNS_MIN;
     // A list of readings has commas.
     let separators = if has_letter { " ,.-/#_:" } else { " .-/" };
