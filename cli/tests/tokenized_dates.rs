@@ -371,7 +371,7 @@ async fn a_write_replaces_nothing_that_was_shown_in_part_unless_the_rules_permit
             json!({"sql": "INSERT INTO patients (code) VALUES (replace('a', 'a', 'b'))"}),
             false,
         ),
-        ("PATCH $clinic/patients/7", json!({"ward": null}), false),
+        ("PATCH $clinic/patients/7", json!({"ward": null}), true),
         ("PATCH $clinic/patients/7", json!({"drugs[0][code]": "C"}), true),
         ("PATCH $clinic/patients/7", json!({"json": r#"{"drugs":[]}"#}), true),
         (

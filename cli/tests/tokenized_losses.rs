@@ -33,6 +33,12 @@ async fn a_member_is_not_replaced_whatever_has_hidden_its_values_and_whatever_it
         agent.expect(&patch(json!({name: {"drug": "new"}})), ["403", name]);
     }
     agent.expect(&patch(json!({"allergies": null})), ["403", "allergies"]);
+    api.respond(
+        JSON_HEAD,
+        br#"{"id":7,"dob":"1980-05-15","drug":"warfarin","reaction":"rash"}"#,
+    );
+    agent.expect("$clinic/patients/7", ["200", "warfarin"]);
+    agent.expect(&patch(json!({"reaction": null})), ["403", "reaction"]);
     for name in ["whole", "results"] {
         agent.expect(&patch(json!({name: [{"drug": "new"}]})), ["200", "warfarin"]);
     }
@@ -100,13 +106,16 @@ async fn with_two_visits() -> (World, Api, Agent, [String; 2]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_record_or_its_note_is_not_given_to_another_person() {
-    let (world, _api, agent, [own, other]) = with_two_visits().await;
+    let (world, api, agent, [own, other]) = with_two_visits().await;
+    api.respond(JSON_HEAD, br#"{"patient_id":7}"#);
+    let patient = after(&agent.curl("$clinic/visits"), r#""patient_id":""#).to_owned();
     for (key, expected) in [(&other, ["403", "another person"]), (&own, ["200", "OK"])] {
         let patch = format!("-X PATCH $clinic/visits/{key}");
         agent.expect(&with_body(&world, &json!({"patient_id": 7}), &patch), expected);
         for body in [
             json!([{"op": "replace", "path": "/patient_id", "value": 7}]),
             json!({"patient": {"connect": {"id": 7}}}),
+            json!({"subject": {"reference": format!("Patient/{patient}")}}),
         ] {
             agent.expect(&with_body(&world, &body, &patch), expected);
         }
@@ -114,6 +123,7 @@ async fn a_record_or_its_note_is_not_given_to_another_person() {
             json!([{"visit_id": key, "patient_id": 7}, {"visit_id": other, "ward": "A"}]),
             json!({"where": format!("visit_id = '{key}'"), "data": {"patient_id": 7}}),
             json!({"sql": format!("INSERT INTO visits (patient_id, note) SELECT 7, note FROM visits WHERE visit_id = '{key}'")}),
+            json!({"where": {"patient_id": 7}, "data": {"visits": {"connect": {"id": key}}}}),
             json!({"where": {"visit_id": key}, "data": {"patient_id": 7}}),
             json!({"sql": format!("UPDATE visits SET patient_id = 7 WHERE visit_id = '{key}'")}),
         ] {

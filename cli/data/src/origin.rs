@@ -8,8 +8,8 @@ use symbolon_tokenizer::field_names::{has_only_staff, is_word_for_patient, is_wo
 use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{
     ContinuedRequest, Document, Evidence, ImpliedOwner, IssuedStandIns, KeyVersion, Lookups, OpenRequest, PersonToken,
-    Record, RestoredValue, Rules, SourceKind, StandIn, StandInKind, Tokenizer, field_words, ids_in_cell, is_name_token,
-    is_plain_id, unescape,
+    Record, RestoredValue, Rules, SourceKind, StandIn, StandInKind, Tokenizer, field_words, ids_in_cell,
+    is_integer_stand_in, is_name_token, is_plain_id, unescape,
 };
 
 use crate::named_people::{
@@ -280,10 +280,16 @@ impl Origin {
             .restored
             .iter()
             .filter(|restored| !is_name_token(restored.stand_in()));
+        // Visit 7 of patient 7 has another stand-in than that patient.
+        let is_own_id = |key: &RestoredValue, owner: &PersonToken| match key.stand_in() {
+            token if token.starts_with("TKN") => token == owner.to_string(),
+            number if is_integer_stand_in(number) => number == owner.integer(),
+            _ => *owner == token_of(key.value()),
+        };
         let owners = keys.filter_map(|key| {
             self.record_owners
                 .get(key.stand_in())
-                .filter(|owner| *owner != token_of(key.value()))
+                .filter(|owner| !is_own_id(key, owner))
         });
         self.unsafe_fields.owner_changes.has_any(&named.chain(owners).collect())
     }

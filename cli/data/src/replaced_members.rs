@@ -271,9 +271,9 @@ fn find_incomplete_member<'v>(body: &'v Value, tokenizer: &Tokenizer) -> Option<
     // SCIM's clients write operations in any case.
     let operation = body.member("op").and_then(Value::as_text).map(str::to_ascii_lowercase);
     let (operation, new_value) = (operation.as_deref(), body.member("value"));
-    // A single value may be replaced although it was hidden.
+    // A hidden single value may get a new one. But typed clients send null for each field that they have not seen.
     let is_lost = |name: &str, new_value: Option<&Value>| match loss_of(name, tokenizer) {
-        Some(Loss::Unknown) => matches!(new_value, Some(Value::Array(_))),
+        Some(Loss::Unknown) => matches!(new_value, Some(Value::Array(_) | Value::Null)),
         loss => loss.is_some(),
     };
     let member_in = |path: &'v str| {

@@ -259,7 +259,7 @@ impl Session {
             {
                 return Err(usage(format!(
                     "this write could give a record or its note to another person, and a later run would then show the first one's name; \
-                     leave its person field unchanged, or if such records have no notes, the user can list the path or the tool under \
+                     leave out its person field, or if such records have no notes, the user can list the path or the tool under \
                      may_replace at the top of the rules of {}",
                     self.rule_set()
                 )));

@@ -198,6 +198,17 @@ impl<'a> NoteChecker<'a> {
         self.tokenizer.rules().is_own_key(name) || name.len() <= KEY_BYTES_MAX && refers_to_record()
     }
 
+    /// Returns whether `token` stands for a person's id.
+    pub(crate) fn is_token_of_person(&self, token: &str) -> bool {
+        self.values
+            .get(token)
+            .is_some_and(|id| self.tokenizer.keys().person_token(id).to_string() == token)
+    }
+
+    pub(crate) fn was_shown_for_one_person(&self, stand_in: &str) -> bool {
+        self.owners.get(stand_in).is_some()
+    }
+
     pub(crate) fn person_with_id(&self, id: &str) -> PersonToken {
         let own_id = self.tokenizer.person_with(id).or(self.values.get(id).copied());
         self.tokenizer.keys().person_token(own_id.unwrap_or(id))

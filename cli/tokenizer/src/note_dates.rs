@@ -125,7 +125,11 @@ pub(crate) fn find_note_dates(text: &str, rules: &Rules, count_max: usize) -> Ve
             } else {
                 !introduces_day(before)
             };
-        if ends_with_first_day(before) || begins_with_last_day(after) || is_part_of_word(text, date.range.clone()) {
+        if ends_with_first_day(before)
+            || begins_with_last_day(after)
+            || is_part_of_word(text, date.range.clone())
+            || may_be_version(before, &text[date.range.clone()])
+        {
             date.day = None;
         }
         date.day
@@ -255,6 +259,19 @@ fn is_part_of_word(text: &str, range: Range<usize>) -> bool {
     let is_letter = |sign: char| sign.is_ascii_alphabetic();
     before.strip_suffix(['-', '_']).unwrap_or(before).ends_with(is_letter)
         || after.strip_prefix('_').unwrap_or(after).starts_with(is_letter)
+}
+
+/// Returns whether a `date` with dots follows a word such as "version" in the text `before` it.
+fn may_be_version(before: &str, date: &str) -> bool {
+    const WORDS: [&str; 10] = [
+        "build", "firmware", "patch", "release", "rev", "revision", "software", "update", "ver", "version",
+    ];
+    let before = before.trim_end_matches([' ', ':', '.']);
+    let word = before
+        .rsplit(|sign: char| !sign.is_alphabetic())
+        .next()
+        .unwrap_or_default();
+    date.contains('.') && WORDS.iter().any(|other| word.eq_ignore_ascii_case(other))
 }
 
 /// Returns whether the ISO date at `range` is one end of a period whose other end has no year, and so would not move.

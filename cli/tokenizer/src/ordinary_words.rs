@@ -150,7 +150,9 @@ pub(crate) fn is_placeholder(value: &str, is_name: bool) -> bool {
     }
     let is_placeholder_word = |word| PLACEHOLDERS.contains(&word) || PLACEHOLDER_WORDS.contains(&word);
     let could_be_placeholder = || words(value).nth(1).is_some() || PLACEHOLDERS.contains(&value);
-    ["(blank)", "(empty)", "(none)", "(unknown)", "[redacted]", "[removed]"].contains(&value)
+    ["(blank)", "(blob)", "(empty)", "(none)", "(unknown)", "[blob]", "[redacted]", "[removed]"].contains(&value)
+        // PowerShell exports a list as `System.String[]`.
+        || value.ends_with("[]")
         || !is_name && (RELATIONSHIPS.contains(&value) || STATES.contains(&value))
         || words(value).all(is_placeholder_word) && could_be_placeholder()
         || !is_name && is_description(value)

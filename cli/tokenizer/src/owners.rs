@@ -125,6 +125,15 @@ impl<'a> Planner<'a> {
         }
         // An erasure depends on this, so it holds for the sets of earlier releases too.
         let has_plain_id = fields.has_only_plain_id() && !fields.own_ids.is_empty();
+        // A visit whose patient has no id is not the record of the patient with its own id.
+        if let Some(name) = fields
+            .embedded_patient
+            .filter(|_| has_plain_id && !is_owned && implied_owner.is_none())
+            && (self.keys.version() == KeyVersion::Two || self.keys.stores_people())
+        {
+            self.leave_out(NoticeKind::Unidentified, name);
+            return None;
+        }
         let doubt = match self.requested_people.as_ref().map(|request| request.evidence) {
             Some(Evidence::Accounts) if has_plain_id => Some(NoticeKind::Account),
             Some(Evidence::OtherTable) if has_plain_id => Some(NoticeKind::JoinedIds),

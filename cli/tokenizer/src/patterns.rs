@@ -303,7 +303,8 @@ fn has_token_as_user(address: &str) -> bool {
 /// a domain, and an ordinary word in place of its ending.
 fn is_shorthand(address: &str) -> bool {
     static SHORTHAND: LazyLock<Regex> = LazyLock::new(|| {
-        let rate_or_time = "(?i:[0-9]{1,4}(?:l|lpm|ml|cc|mg|am|pm|h)|q?hs|q?am|q?pm|night|noon|bedtime|rest)";
+        let rate_or_time =
+            "(?i:[0-9]{1,4}(?:l|lpm|ml|cc|mg|am|pm|h)|q?hs|q?am|q?pm|night|noon|bedtime|breakfast|lunch|dinner|rest)";
         let (word, dose) = (
             "^[A-Za-z0-9%+-]+",
             r"(?:^[0-9]+|(?:^|[.-])(?:O2|[0-9]+[A-Za-z]{1,5})|^(?:[0-9]+[.-]|[A-Z][A-Z0-9]*-[0-9]+\.)[0-9]+)",
@@ -312,14 +313,18 @@ fn is_shorthand(address: &str) -> bool {
         crate::compile(&format!(r"(?-u)(?:{start})\.([A-Z][a-z]+|min|prn|po|daily)$"))
     });
     let ending = SHORTHAND.captures(address).and_then(|parts| parts.get(1));
-    ending.is_some_and(|ending| !["Com", "Org", "Net", "Edu", "Gov"].contains(&ending.as_str()))
+    address.contains("%@")
+        || ending.is_some_and(|ending| !["Com", "Org", "Net", "Edu", "Gov"].contains(&ending.as_str()))
 }
 
 /// Returns the `range` of an email address without the next sentence's first word, as in `Seen@clinic.No chest pain`.
 fn without_negation(text: &str, range: Range<usize>) -> Range<usize> {
     const WORDS: &str = "Denied Denies Neg Negative Never Nil No Non None Not Without";
+    // Norway's addresses end with `.no`.
+    let is_negation =
+        |word: &str| word != "no" && word != "NO" && WORDS.split(' ').any(|other| other.eq_ignore_ascii_case(word));
     match text[range.clone()].rsplit_once('.') {
-        Some((start, word)) if WORDS.split(' ').any(|other| other == word) && text[range.end..].starts_with(' ') => {
+        Some((start, word)) if is_negation(word) && text[range.end..].starts_with(' ') => {
             range.start..range.start + start.len()
         }
         _ => range,

@@ -148,6 +148,8 @@ pub(crate) struct PersonFields<'v, 'r> {
     pub(crate) unreadable: Option<&'r Rule>,
     /// The rule of an `_id` that stands alone, although people have their ids in `id`.
     pub(crate) generated_key: Option<&'r Rule>,
+    /// A field such as `patient` or `patient.name`, in a record without a name or a birthday of its own.
+    pub(crate) embedded_patient: Option<&'v str>,
     pub(crate) has_id: bool,
     /// Whether the record has a field such as `medication_id`.
     pub(crate) has_id_of_thing: bool,
@@ -178,7 +180,7 @@ impl<'v, 'r> PersonFields<'v, 'r> {
         let (mut fields, mut last_own_id, mut has_other_key) = (Self::default(), None, false);
         let (mut id_of_subject, mut has_own_birthday) = (None, false);
         let (mut has_own_name, mut has_own_name_part) = (false, false);
-        let (mut roles, mut has_name_token) = (Vec::new(), false);
+        let (mut roles, mut has_name_token, mut counter) = (Vec::new(), false, None);
         for member @ (name, rule, value) in members {
             has_other_key |= is_named_id(name) && rule.is_none_or(|rule| !rule.names_person());
             if let Some(unclaimed) = UnclaimedId::of(member) {
@@ -202,6 +204,9 @@ impl<'v, 'r> PersonFields<'v, 'r> {
                 fields.renamed_id = single_id(value).map(|id| (name, id));
             }
             fields.has_id_of_other_person = fields.has_id_of_other_person || is_id_of_other_person(name);
+            if is_embedded_patient(name, value) {
+                fields.embedded_patient = Some(name);
+            }
             let Some(rule) = rule else {
                 // PHP writes a date as an object.
                 fields.has_birthday |= version == KeyVersion::Two
@@ -275,7 +280,7 @@ impl<'v, 'r> PersonFields<'v, 'r> {
                 || version == KeyVersion::Two
                     && (is_link_within_other_person(id)
                         || has_name_and_id(id)
-                        || is_displayed_name(id) && ends_with_word(name, "id"))
+                        || is_displayed_name(id) && (ends_with_word(name, "id") || rule.field.ends_with('#')))
             {
                 fields.unreadable = Some(rule);
             }
@@ -286,6 +291,7 @@ impl<'v, 'r> PersonFields<'v, 'r> {
                 matches!(value, Value::Scalar(Scalar::Literal(_))) && id.contains(['e', 'E']) && is_number(id);
             fields.rounded = fields.rounded.or((has_exponent || is_rounded(id)).then_some(rule));
             match is_key {
+                true if version == KeyVersion::Two && is_counter(name, value) => counter = Some((id, &**rule)),
                 true => {
                     let is_twin =
                         |(other_name, other_id): (&str, &str)| other_name.eq_ignore_ascii_case(name) && other_id != id;
@@ -310,6 +316,8 @@ impl<'v, 'r> PersonFields<'v, 'r> {
                 false => fields.named_ids.push((id, rule)),
             }
         }
+        fields.own_ids.extend(counter.filter(|_| fields.own_ids.is_empty()));
+        fields.embedded_patient.take_if(|_| has_own_name || has_own_birthday);
         // Only its name shows that a record with such an id is from a copy.
         if has_name_token && version == KeyVersion::Two {
             let mut ids = fields.named_ids.iter().chain(&fields.own_ids);
@@ -557,6 +565,19 @@ fn is_object_as_text(cell: &str) -> bool {
 /// Returns whether `id` has the form of the keys that MongoDB generates.
 fn is_object_id(id: &str) -> bool {
     id.len() == 24 && id.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+/// Returns whether a member may be the number with which .NET or Jackson refer to an object within one document.
+pub(crate) fn is_counter(name: &str, value: &Value) -> bool {
+    matches!(name, "$id" | "@id") && matches!(value, Value::Scalar(number) if number.as_str().parse::<u32>().is_ok())
+}
+
+/// Returns whether a member has a patient's record or lacks one, or a column has a field of that record.
+fn is_embedded_patient(name: &str, value: &Value) -> bool {
+    name.split_at_checked("patient".len()).is_some_and(|(start, rest)| {
+        start.eq_ignore_ascii_case("patient")
+            && (rest.starts_with('.') || rest.is_empty() && matches!(value, Value::Object(_) | Value::Null))
+    })
 }
 
 /// Returns whether `name` is MongoDB's `_id`, or the `$id` with which a DBRef refers to that.

@@ -396,8 +396,9 @@ impl<'a> Planner<'a> {
             })
             .collect();
         if !place.is_fhir {
+            let rules = rules.iter_mut().map(|(rule, _)| rule);
             self.rules
-                .remove_for_namesakes(&members, rules.iter_mut().map(|(rule, _)| rule));
+                .remove_for_namesakes(place, &members, rules, self.keys.version());
         }
         let id_of_relative = self.find_id_of_relative(&members, &mut rules, place);
         let is_wrapped_person = place.is_among_people && is_wrapper(place.name);

@@ -11,10 +11,10 @@ use crate::keys::KeyVersion;
 use crate::name_owners::class_of_thing_name;
 use crate::notices::NoticeKind;
 use crate::person_fields::is_named_id;
-use crate::person_ids::{id_in_link, is_null_marker, is_person_id};
+use crate::person_ids::{id_in_link, is_displayed_name, is_null_marker, is_person_id};
 use crate::place::Place;
 use crate::planner::Planner;
-use crate::rules::{Kind, Rule};
+use crate::rules::{Kind, PersonForm, Rule};
 
 impl Planner<'_> {
     pub(crate) fn plan_scalar(&mut self, mut value: Scalar, rule: &Arc<Rule>, place: Place<'_>) -> Part {
@@ -50,7 +50,10 @@ impl Planner<'_> {
             true => rule.kind.for_record_id(),
             false => place.fhir.adjust(rule.kind, &mut value, place.person.is_some()),
         };
-        if matches!(kind, Kind::Person(_) | Kind::OtherPerson) && !is_person_id(value.canonical()) {
+        // A column `Patient` has the rule for `Patient #` too.
+        let is_name =
+            kind == Kind::Person(PersonForm::Keep) && rule.field.ends_with('#') && is_displayed_name(value.canonical());
+        if is_name || matches!(kind, Kind::Person(_) | Kind::OtherPerson) && !is_person_id(value.canonical()) {
             self.notices.add(NoticeKind::WrongForm, &rule.field);
             return Part::Removed;
         }

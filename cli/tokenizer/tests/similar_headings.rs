@@ -71,3 +71,16 @@ fn a_map_beside_the_patients_has_their_ids_in_any_spelling_and_not_their_row_num
         );
     }
 }
+
+#[test]
+fn a_name_or_a_record_number_is_not_kept_by_the_rule_for_a_similar_field() {
+    let fields = "Patient #=person keep; unit=keep; code=keep";
+    let mut run = Run::with_keys(rules(fields), false, KeyVersion::Two);
+    let record = json!({"Patient #": 7, "Patient": "Ann", "Unit #": "U7654321", "insurance": {"code": "W123"}});
+    assert_eq!(run.json(&record), json!({"Patient #": 7}));
+    assert!(!run.hide("Patient,code\nAnn Lee,B20\n").contains("Lee"));
+    let mut run = Run::with_keys(rules(fields), true, KeyVersion::Two);
+    run.release("Ann Lee");
+    run.release("ANN LEE");
+    assert_eq!(run.hide("Patient,code\nAnn Lee,B20\n"), "Patient,code\n");
+}

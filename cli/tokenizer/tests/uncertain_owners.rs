@@ -149,3 +149,52 @@ fn records_without_an_id_of_their_own_do_not_outlive_an_erasure() {
     let shown = run.hide(&json!({"id": 7, "status": "active", "doctor": {"visits": [{"code": "B20"}]}}).to_string());
     assert!(shown.contains("active") && !shown.contains("B20"), "{shown}");
 }
+
+#[test]
+fn a_visit_whose_patient_has_no_id_is_not_taken_for_the_patient_with_its_own() {
+    let mut run = Run::with_keys(rules("id=person; last_name=name; code=keep"), true, KeyVersion::Two);
+    run.release("2");
+    for patient in [json!({"last_name": "Lee"}), json!({"$ref": "4"}), json!(null)] {
+        assert_eq!(
+            run.json(&json!([{"id": 2, "code": "B20", "patient": patient}])),
+            json!([])
+        );
+    }
+    assert!(!run.hide("id,code,patient.last_name\n2,B20,Lee\n").contains("B20"));
+}
+
+#[test]
+fn the_counter_of_a_serializer_is_nobodys_id() {
+    for rule in ["$id", "Id"] {
+        let mut run = Run::with_keys(rules(&format!("{rule}=person keep; code=keep")), true, KeyVersion::Two);
+        run.release("3");
+        let records = json!([{"$id": "3", "Id": 2, "code": "B20"}, {"$id": "2", "Id": 3, "code": "I10"}]);
+        assert_eq!(run.json(&records), json!([{"Id": 3, "code": "I10"}]), "{rule}");
+    }
+}
+
+#[test]
+fn a_note_keeps_its_meaning_beside_a_version_or_an_at_sign() {
+    let mut run = Run::with_keys(rules("id=person; name=name; note=text"), false, KeyVersion::Two);
+    for (note, expected) in [
+        ("since version 2024.1.3", "since version [removed]"),
+        ("seen@home.not eating", "_.not eating"),
+        ("EF 55%@rest.no effusion", "EF 55%@rest.no effusion"),
+        ("10u@breakfast.Stop metformin", "10u@breakfast.Stop metformin"),
+        ("ola@firma.no wrote", "_ wrote"),
+    ] {
+        let shown = run.json(&json!({"id": 7, "name": "Ann Lee", "note": note}));
+        assert_eq!(blank(shown["note"].as_str().unwrap()), expected);
+    }
+    let shown = run.json(&json!({"id": 8, "name": "System.String[]", "note": "Bob came"}));
+    assert!(shown.get("note").is_none(), "{shown}");
+}
+
+#[test]
+fn a_count_of_ids_is_nobodys_id() {
+    let mut run = Run::with_keys(rules("id=person; code=keep"), true, KeyVersion::Two);
+    assert_eq!(
+        run.json(&json!([{"code": "B20", "_count": {"id": 2}}]))[0]["code"],
+        "B20"
+    );
+}

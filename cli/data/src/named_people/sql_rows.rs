@@ -79,7 +79,9 @@ impl RowIds {
         }
         let has_column = |table: &str, column: &str| rules.cover_people(table) && rules.is_own_key(column);
         match trace(sql, &has_column) {
-            Some(_) if joins_people_twice(sql, rules) => Some(Self::Mixed),
+            Some(trace) if joins_people_twice(sql, rules) || mixes_notes(sql, &trace.columns, rules) => {
+                Some(Self::Mixed)
+            }
             Some(trace) if mix_things(&trace.columns, rules) || joins_without_key(&trace, rules) => Some(Self::Mixed),
             Some(trace) if tables_of(&trace.columns).len() > 1 && joins_through_other_person(sql, rules) => {
                 Some(Self::Mixed)
@@ -204,6 +206,25 @@ fn joins_people_twice(sql: &str, rules: &Rules) -> bool {
     })
 }
 
+/// Returns whether `sql` puts the notes of several people beside one person field, as `lag(note)` and `max(note)` do unless
+/// the rows are grouped by person.
+fn mixes_notes(sql: &str, columns: &[Column], rules: &Rules) -> bool {
+    static CALL: LazyLock<Regex> = LazyLock::new(|| {
+        compile(r"(?i-u)\b(?:lag|lead|max|min|\w+_value|\w*agg|group_concat)\s*\(\s*(?:distinct\s+)?(?:\w+\.)?(\w+)")
+    });
+    static GROUP: LazyLock<Regex> =
+        LazyLock::new(|| compile(r"(?i-u)\b(?:group|partition)\s+by\s+((?:[\w.]+\s*,\s*)*[\w.]+)"));
+    let groups_by_person = || {
+        let mut keys = GROUP
+            .captures_iter(sql)
+            .flat_map(|parts| parts.extract::<1>().1[0].split(','));
+        keys.any(|key| key.trim() == "1" || rules.name_person(key.trim().rsplit('.').next().unwrap_or_default()))
+    };
+    columns.iter().any(|column| rules.name_person(&column.name))
+        && CALL.captures_iter(sql).any(|parts| rules.have_note_in(&parts[1]))
+        && !groups_by_person()
+}
+
 fn tables_of(columns: &[Column]) -> BTreeSet<&str> {
     let sources = columns.iter().flat_map(|column| &column.sources);
     sources.map(|source| &*source.table).collect()
@@ -243,6 +264,8 @@ fn mix_things(columns: &[Column], rules: &Rules) -> bool {
             .flat_map(|column| &column.sources)
             .filter(is_from_thing)
             .any(is_of_other_row)
+        // A subquery can compute a note from any row.
+        || columns.iter().filter(|column| rules.have_note_in(&column.name)).flat_map(|column| &column.sources).any(is_of_other_row)
 }
 
 /// Returns whether a table of this name has visits or the like.
@@ -388,6 +411,26 @@ mod tests {
         assert!(!is_mixed(
             "select patient_id, code from visits union select patient_id, code from visits"
         ));
+    }
+
+    #[test]
+    fn a_row_does_not_get_the_note_of_another() {
+        let rules = Rules::parse("[fields]\npatient_id = 'person'\nnote = 'text'").unwrap();
+        for (column, ending, expected) in [
+            ("lag(note) over (order by day)", "", true),
+            ("group_concat(note)", "", true),
+            ("(select w.note from visits w limit 1)", "", true),
+            ("lag(note) over (partition by patient_id order by day)", "", false),
+            ("group_concat(v.note)", "group by v.patient_id", false),
+            ("substr(note, 1, 50)", "", false),
+        ] {
+            let sql = format!("select patient_id, {column} as note from visits v {ending}");
+            assert_eq!(
+                RowIds::of_parameter("sql", &sql, &rules) == Some(RowIds::Mixed),
+                expected,
+                "{sql}"
+            );
+        }
     }
 
     #[test]

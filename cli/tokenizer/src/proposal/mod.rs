@@ -15,7 +15,7 @@ use crate::json::{Scalar, Value, is_identifier};
 use crate::known_person::is_code_or_date;
 use crate::name_owners::is_actor;
 use crate::ordinary_words::is_answer;
-use crate::person_fields::{is_named_id, is_renamed_id, key_of_reference, single_id, without_key_word};
+use crate::person_fields::{is_counter, is_named_id, is_renamed_id, key_of_reference, single_id, without_key_word};
 use crate::planner::type_name;
 use crate::reader::Record;
 use crate::record_forms::SampledForms;
@@ -263,7 +263,9 @@ impl Sample {
 
     /// Notes the members of the object at `path` that could say whose record it is.
     fn add_candidates(&mut self, members: &[(String, Value)], path: &[String], is_thing: bool) {
+        let has_own_id = members.iter().any(|(name, _)| name.eq_ignore_ascii_case("id"));
         let scalars = members.iter().filter_map(|(name, value)| match unwrapped(value) {
+            _ if has_own_id && is_counter(name, value) => None,
             Value::Scalar(scalar) => Some((
                 self.position_of(name.trim(), path)?,
                 normalize(name),

@@ -5,11 +5,16 @@ use std::cell::LazyCell;
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use super::{Kind, Rule, Rules, normalize};
+use super::{Rule, Rules, normalize};
 use crate::csv::Columns;
 use crate::field_names::{is_foreign_key, is_kept_by_accident};
 use crate::json::Value;
 use crate::keys::KeyVersion;
+use crate::person_fields::{is_counter, is_named_id};
+use crate::place::Place;
+
+/// The members whose fields have a figure about many records, as Prisma's `_count.id` does.
+const AGGREGATES: [&str; 6] = ["avg", "count", "countDistinct", "max", "min", "sum"];
 
 impl Rules {
     /// Returns the rule for each column.
@@ -18,11 +23,7 @@ impl Rules {
         let rule_for = |(name, heading): (&String, &String)| {
             // A name such as `column 3` only hides a heading, and another one in the next table.
             self.for_column(name).filter(|_| name == heading).filter(|rule| {
-                // `_id` and `id` are both ids, and so are `MRN` and `mrn`.
-                let may_be_id =
-                    rule.is_plain_person_id() || is_foreign_key(name) || name.trim().eq_ignore_ascii_case(&rule.field);
-                let is_exact = rule.keeps_values() || rule.names_person() && version == KeyVersion::Two && !may_be_id;
-                let is_for_other = is_exact && self.is_namesake(name, rule) && exact_names.contains(&*rule.field);
+                let is_for_other = self.is_namesake(name, rule, version) && exact_names.contains(&*rule.field);
                 !(is_for_other || is_kept_by_accident(name, rule))
             })
         };
@@ -30,26 +31,41 @@ impl Rules {
         pairs.map(|pair| rule_for(pair).cloned()).collect()
     }
 
-    /// Removes those `rules` of an object's `members` that are meant to keep another one of them.
+    /// Removes those `rules` of an object's `members` that are meant for another field.
     pub(crate) fn remove_for_namesakes<'r, 'a: 'r>(
         &self,
+        place: Place<'_>,
         members: &[(String, Value)],
         rules: impl Iterator<Item = &'r mut Option<&'a Arc<Rule>>>,
+        version: KeyVersion,
     ) {
-        let exact_names = LazyCell::new(|| members.iter().map(|(name, _)| name.trim()).collect::<HashSet<_>>());
-        for ((name, _), rule) in members.iter().zip(rules) {
-            rule.take_if(|rule| {
-                rule.kind == Kind::Keep
-                    && *name != rule.field
-                    && exact_names.contains(&*rule.field)
-                    && self.is_namesake(name, rule)
+        let fields = members.iter().filter(|(name, value)| !is_counter(name, value));
+        let exact_names = LazyCell::new(|| fields.map(|(name, _)| name.trim()).collect::<HashSet<_>>());
+        let has_own_id = LazyCell::new(|| members.iter().any(|(name, _)| name.eq_ignore_ascii_case("id")));
+        for ((name, value), rule) in members.iter().zip(rules) {
+            rule.take_if(|rule| match place.person.map(|_| place.name) {
+                _ if rule.names_person() && AGGREGATES.contains(&place.name.trim_start_matches('_')) => true,
+                _ if is_counter(name, value) => version == KeyVersion::Two && rule.names_person() && *has_own_id,
+                // An insurance with an id of its own is a plan, whose code is not the person's.
+                Some(parent) if name == "code" && is_kept_by_accident(&format!("{parent}.code"), rule) => {
+                    !members.iter().any(|(name, _)| is_named_id(name))
+                }
+                _ if *name == rule.field => false,
+                _ => {
+                    self.is_namesake(name, rule, version) && exact_names.contains(&*rule.field)
+                        || name.ends_with('#') && is_kept_by_accident(name, rule)
+                }
             });
         }
     }
 
-    /// Returns whether `name` is another spelling of the field of `rule`, and is not kept by a rule of its own.
-    fn is_namesake(&self, name: &str, rule: &Rule) -> bool {
-        name.trim() != rule.field
+    /// Returns whether `name` is another spelling of the field of a `rule` that must not apply to both.
+    fn is_namesake(&self, name: &str, rule: &Rule, version: KeyVersion) -> bool {
+        // `_id` and `id` are both ids, and so are `MRN` and `mrn`.
+        let may_be_id =
+            || rule.is_plain_person_id() || is_foreign_key(name) || name.trim().eq_ignore_ascii_case(&rule.field);
+        (rule.keeps_values() || rule.names_person() && version == KeyVersion::Two && !may_be_id())
+            && name.trim() != rule.field
             && !self.kept_namesakes.contains(name.trim())
             && normalize(name) == normalize(&rule.field)
     }
