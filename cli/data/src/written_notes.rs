@@ -198,11 +198,13 @@ impl<'a> NoteChecker<'a> {
         self.tokenizer.rules().is_own_key(name) || name.len() <= KEY_BYTES_MAX && refers_to_record()
     }
 
-    /// Returns whether `token` stands for a person's id.
-    pub(crate) fn is_token_of_person(&self, token: &str) -> bool {
-        self.values
-            .get(token)
-            .is_some_and(|id| self.tokenizer.keys().person_token(id).to_string() == token)
+    /// Returns whether `stand_in` is the token or the integer of a person's id.
+    pub(crate) fn stands_for_person(&self, stand_in: &str) -> bool {
+        let person = self
+            .values
+            .get(stand_in)
+            .map(|id| self.tokenizer.keys().person_token(id));
+        person.is_some_and(|person| person.to_string() == stand_in || person.integer() == stand_in)
     }
 
     pub(crate) fn was_shown_for_one_person(&self, stand_in: &str) -> bool {

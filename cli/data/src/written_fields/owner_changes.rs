@@ -7,7 +7,7 @@ use symbolon_tokenizer::field_names::{
     is_shared_by_people, is_word_for_patient, is_word_for_relative, refers_to_relative,
 };
 use symbolon_tokenizer::json::Value;
-use symbolon_tokenizer::{PersonToken, Rules, find_tokens, is_second_id};
+use symbolon_tokenizer::{PersonToken, Rules, is_second_id};
 
 use super::FieldChecker;
 use crate::named_people::{Reach, StoredValue, has_things};
@@ -43,15 +43,16 @@ impl FieldChecker<'_> {
         let is_patient = |name: &str| is_word_for_patient(name) && rules.cover_people(name);
         let is_reference = rules.is_own_key(field) && self.path.iter().any(|name| is_patient(name));
         let text = text.trim_matches(['"', '\'']);
+        let is_in_id = |sign: char| sign.is_alphanumeric() || sign == '-';
         // In a query, the field can have a condition such as `in.(7,8)`.
-        let is_id = !text.is_empty() && text.chars().all(|sign| sign.is_alphanumeric() || sign == '-');
+        let is_id = !text.is_empty() && text.chars().all(is_in_id);
         let has_owner = is_owner_field(field, rules) || is_patient(field) && !is_second_id(field) || is_reference;
         // APIs have many ways to set a relation, as with `Patient/…` or in an object with a `type` and an `id`.
         let may_be_relation = !text.contains([' ', ','])
             && (!rules.have_rule_for(field) || has_owner || rules.is_own_key(field) || field == "reference");
-        let mut tokens = find_tokens(text).map(|range| &text[range]).filter(|_| may_be_relation);
-        let stated_id = Some(text).filter(|_| is_id && has_owner);
-        if let Some(id) = stated_id.or_else(|| tokens.find(|token| self.notes.is_token_of_person(token))) {
+        let mut words = text.split(|sign| !is_in_id(sign)).filter(|_| may_be_relation);
+        let stated_id = (is_id && has_owner).then_some(text);
+        if let Some(id) = stated_id.or_else(|| words.find(|word| self.notes.stands_for_person(word))) {
             let (person, is_relative) = (self.notes.person_with_id(id), self.is_in_relative());
             let changes = &mut self.found.owner_changes;
             changes.sets_owner |= !is_relative;
@@ -60,7 +61,7 @@ impl FieldChecker<'_> {
                 false => changes.new_owners.insert(person),
             };
         }
-        // So does a patient's record get a visit.
+        // A relation can be set from the patient's side too, as with `visit_ids`.
         let has_visits = |name: &String| {
             has_things(name) && !is_shared_by_people(name.trim_end_matches("_ids").trim_end_matches("_id"))
         };

@@ -1,4 +1,4 @@
-//! Tells apart the fields of one record whose names differ only in signs or in case. If `Guardian?` is kept, a `Guardian`
+//! Keeps a rule from applying to a field that only resembles its own. If `Guardian?` is kept, a `Guardian`
 //! beside it is not, and if the column `Employee #` has the person, `Employee` does not.
 
 use std::cell::LazyCell;
