@@ -13,8 +13,19 @@ use crate::keys::KeyVersion;
 use crate::person_fields::{is_counter, is_named_id};
 use crate::place::Place;
 
-/// The members whose fields have a figure about many records, as Prisma's `_count.id` does.
-const AGGREGATES: [&str; 6] = ["avg", "count", "countDistinct", "max", "min", "sum"];
+/// The members whose fields have a figure about many records, as Prisma's `_count.id` does. A plain `max` or `min`
+/// can have one person's record.
+const AGGREGATES: [&str; 9] = [
+    "_avg",
+    "_count",
+    "_max",
+    "_min",
+    "_sum",
+    "avg",
+    "count",
+    "countDistinct",
+    "sum",
+];
 
 impl Rules {
     /// Returns the rule for each column.
@@ -44,7 +55,7 @@ impl Rules {
         let has_own_id = LazyCell::new(|| members.iter().any(|(name, _)| name.eq_ignore_ascii_case("id")));
         for ((name, value), rule) in members.iter().zip(rules) {
             rule.take_if(|rule| match place.person.map(|_| place.name) {
-                _ if rule.names_person() && AGGREGATES.contains(&place.name.trim_start_matches('_')) => true,
+                _ if rule.names_person() && AGGREGATES.contains(&place.name) => true,
                 _ if is_counter(name, value) => version == KeyVersion::Two && rule.names_person() && *has_own_id,
                 // An insurance with an id of its own is a plan, whose code is not the person's.
                 Some(parent) if name == "code" && is_kept_by_accident(&format!("{parent}.code"), rule) => {
