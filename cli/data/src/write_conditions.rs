@@ -27,7 +27,7 @@ pub(crate) fn widens_selection((name, value): &(String, Value)) -> bool {
         let may_be_name = ["le", "ge"].contains(&word) && rest.starts_with(char::is_lowercase);
         is_widening(word) && rest.starts_with(|sign: char| !sign.is_whitespace()) && !may_be_name
     };
-    // `Urgent!` has none.
+    // The sign in a field such as `Urgent!` is no operator.
     let operand = name.trim_end_matches(['!', '<', '>', '=', ' ']);
     let has_operator = name[operand.len()..].contains(['!', '<', '>'])
         && (operand.is_empty() || operand.to_ascii_lowercase().ends_with("id"));

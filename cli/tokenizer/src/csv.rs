@@ -546,7 +546,7 @@ impl Table {
                 && !text.contains('@')
         };
         let texts = || cells.iter().map(|cell| cell.text.as_str());
-        // ID is a state too.
+        // Outside a column of ids, `ID` can be the state of Idaho.
         self.ids_in(cells).any(is_heading)
             || texts().all(is_word)
                 && texts().any(|text| !is_named_id(text) && is_heading(text))

@@ -408,8 +408,8 @@ fn id_in_literal(text: &str) -> Option<&str> {
         .filter(|id| !id.is_empty())
 }
 
-/// Returns the `7` of HL7's `7^^^HOSP^MR` in each of its repetitions, or of `No. 7`. That is no spelling of the whole, because another authority can have
-/// given the same number to somebody else. But the record needs its key too.
+/// Returns the `7` of `No. 7`, or of each repetition in HL7's `7^^^HOSP^MR`. The record needs the key of that id too. It is no
+/// spelling of the whole, because another hospital can have given the same number to somebody else.
 pub(crate) fn ids_without_qualifiers(text: &str) -> Vec<&str> {
     match text.contains(['^', '~']) {
         true => text

@@ -1,5 +1,5 @@
-//! Searches that cost little on a short text. Most notes have no date and no number, and a regular expression takes much
-//! longer to find that out.
+//! Searches that cost little on a short text. A regular expression takes much longer to find out that a note
+//! has no date or no number.
 
 use std::iter::from_fn;
 

@@ -137,7 +137,7 @@ pub struct FormCounts {
     pub years: usize,
     /// Whether any value fits only the rule, and not the other order of the day and the month.
     pub is_confirmed: bool,
-    /// Whether a value before the first such one fits both orders.
+    /// Whether a date that fits both orders was moved before the rule was confirmed.
     pub has_ambiguous: bool,
 }
 

@@ -118,7 +118,7 @@ impl FieldChecker<'_> {
     }
 }
 
-/// Returns whether a field is like `patient_id`. A record number can be corrected.
+/// Returns whether a field is like `patient_id`. A record number does not count, because correcting it moves nothing.
 fn is_owner_field(field: &str, rules: &Rules) -> bool {
     rules.name_person(field)
         && !rules.is_own_key(field)
