@@ -198,3 +198,12 @@ fn a_count_of_ids_is_nobodys_id() {
         "B20"
     );
 }
+
+#[test]
+fn a_record_under_max_needs_its_persons_key() {
+    let mut run = Run::with_keys(rules("id=person; code=keep"), true, KeyVersion::Two);
+    let record = r#"{"max":{"id":2,"code":"B20"}}"#;
+    assert!(!run.hide(record).contains("B20"));
+    run.release("2");
+    assert!(run.hide(record).contains("B20"));
+}
