@@ -431,6 +431,13 @@ fn has_ids_below(header: &Row, row: &Row) -> bool {
     header.cells.iter().all(|cell| !cell.text.is_empty()) && header.cells.iter().zip(&row.cells).any(has_id)
 }
 
+/// Returns whether `text` is like `surname` or `hba1c`, and unlike `P12`.
+pub(crate) fn is_word(text: &str) -> bool {
+    text.starts_with(char::is_alphabetic)
+        && text.matches(char::is_alphabetic).count() > text.matches(char::is_numeric).count()
+        && !text.contains('@')
+}
+
 /// Returns whether `text` is an id such as `P0002`.
 fn is_numbered(text: &str) -> bool {
     let digits = text.trim_start_matches(|sign: char| sign.is_ascii_uppercase() || sign == '-');
@@ -540,11 +547,6 @@ impl Table {
     fn has_heading_of_person(&self, cells: &[Cell], score: &dyn Fn(&str) -> usize) -> bool {
         let is_known = |text: &str| score(text).max(header_score(text)) >= KNOWN_COLUMN_SCORE;
         let is_heading = |text: &str| !text.contains(char::is_numeric) && has_ids(text, score) && is_known(text);
-        let is_word = |text: &str| {
-            text.starts_with(char::is_alphabetic)
-                && text.matches(char::is_alphabetic).count() > text.matches(char::is_numeric).count()
-                && !text.contains('@')
-        };
         let texts = || cells.iter().map(|cell| cell.text.as_str());
         // Outside a column of ids, `ID` can be the state of Idaho.
         self.ids_in(cells).any(is_heading)

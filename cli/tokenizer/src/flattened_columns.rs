@@ -1,14 +1,16 @@
 //! Reads the heading of a column that is the path of a nested field, such as `ward.name` or `subject.reference`.
 
+use crate::dates::Shift;
 use crate::envelopes::{has_subjects, has_things, is_named_thing, is_type_of_other_range, is_wrapper};
 use crate::field_names::{
     has_own_ids, is_foreign_key, is_role_of_subject, is_subject_of_record, is_word_for_patient, is_word_for_relative,
     precedes_person,
 };
 use crate::field_words::field_words;
+use crate::groups::is_record_of_staff_or_institution;
 use crate::keys::KeyVersion;
 use crate::name_owners::{is_name_of_other, is_nested_name_of_other, is_unknown_parent};
-use crate::rules::Rule;
+use crate::rules::{Kind, Rule, normalize};
 
 /// Returns the name before the last dot of `column`.
 fn parent_of(column: &str) -> Option<&str> {
@@ -99,6 +101,19 @@ fn has_position_after_patient(column: &str) -> bool {
     }
     let words = field_words(&column.replace(char::is_numeric, " "));
     matches!(&*words, [.., noun, last] if (last == "id" || last == "ids") && ["patient", "patients"].contains(&&**noun))
+}
+
+/// Returns whether a column with this `rule` has a date of a doctor's or an institution's record, whose id is among the
+/// `columns`. Many patients' rows have a copy of that, so its stand-in would reveal their shifts.
+pub(crate) fn has_shared_date(column: &str, rule: &Rule, columns: &[String]) -> bool {
+    let is_shared = |(end, _): (usize, &str)| {
+        let (parent, prefix) = (column[..end].rsplit('.').next().unwrap_or_default(), &column[..=end]);
+        is_record_of_staff_or_institution(parent, columns.iter().filter_map(|other| other.strip_prefix(prefix)))
+    };
+    rule.kind == Kind::Date(Shift::Earlier)
+        && !rule.field.contains('.')
+        && normalize(&rule.field) != normalize(column)
+        && column.match_indices('.').any(is_shared)
 }
 
 /// Returns whether a column with the `rule` for a name may have another one than that of its row's person.

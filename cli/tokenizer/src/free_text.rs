@@ -13,7 +13,7 @@ use crate::field_names::personal_kind;
 use crate::json::is_number;
 use crate::keys::{KeyVersion, Person, PersonToken, is_integer_stand_in};
 use crate::known_values::AMBIGUOUS_ID;
-use crate::note_dates::{NoteDate, find_note_dates, is_end_of_period, touches_word};
+use crate::note_dates::{NoteDate, find_note_dates, is_end_of_period, length_of_time_with_offset, touches_word};
 use crate::notices::NoticeKind;
 use crate::numbers::{digit_groups, digits_of, without_country_code};
 use crate::ordinary_words::may_be_negation;
@@ -516,13 +516,15 @@ impl StandInWriter<'_> {
         }
         let replace = |date: NoteDate| {
             let day = date.day.filter(|_| kind == Kind::Text);
+            let after = &text[date.range.end..];
+            let time = &after[..day.map_or(0, |_| length_of_time_with_offset(after))];
             let moved = day.and_then(|day| {
                 Shift::Earlier
-                    .apply_to_text(&day.to_string(), None, person?, KeyVersion::Two)
+                    .apply_to_text(&format!("{day}{time}"), None, person?, KeyVersion::Two)
                     .ok()
             });
             Finding::new(
-                date.range,
+                date.range.start..date.range.end + time.len(),
                 Replacement::StandIn(moved.as_deref().unwrap_or(REMOVED).into()),
             )
         };

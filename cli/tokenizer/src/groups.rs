@@ -3,7 +3,6 @@
 use crate::envelopes::{NAME_BYTES_MAX, has_things, is_named_thing, is_type_of_other_range, is_wrapper};
 use crate::field_names::{has_only_staff, is_shared_by_people, is_word_for_any_record, is_word_for_relative};
 use crate::field_words::field_words;
-use crate::json::Value;
 use crate::name_owners::is_actor;
 use crate::person_fields::is_named_id;
 use crate::rules::normalize;
@@ -68,8 +67,8 @@ pub(crate) fn is_other_person(name: &str) -> bool {
         })
 }
 
-/// Returns whether an object is like `doctor`, `created_by` or `hospital`, and has its own id among its `members`.
-pub(crate) fn is_record_of_staff_or_institution(name: &str, members: &[(String, Value)]) -> bool {
+/// Returns whether an object is like `doctor`, `created_by` or `hospital`, and has its own id among its `fields`.
+pub(crate) fn is_record_of_staff_or_institution<'f>(name: &str, mut fields: impl Iterator<Item = &'f str>) -> bool {
     let is_own_id = |field: &str| {
         is_named_id(field)
             || field.len() > name.len()
@@ -77,7 +76,7 @@ pub(crate) fn is_record_of_staff_or_institution(name: &str, members: &[(String, 
     };
     name.len() <= NAME_BYTES_MAX
         && (has_only_staff(name) || is_actor(name) || is_type_of_other_range(name))
-        && members.iter().any(|(field, _)| is_own_id(field))
+        && fields.any(is_own_id)
 }
 
 /// Returns whether a member is certainly a doctor, a ward, a relative or the like, and no part of its person's record.

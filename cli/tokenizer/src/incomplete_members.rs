@@ -65,7 +65,7 @@ impl IncompleteMembers {
             (Part::Array { .. }, Some(value)) if !is_whole(part, value) => Loss::Values,
             (Part::Array { .. }, None) => Loss::Items,
             (Part::Object(_), None) => Loss::Members,
-            (Part::Removed, None) => Loss::Unknown,
+            (Part::Removed | Part::Field(_), None) => Loss::Unknown,
             (Part::Object(_), Some(value)) if !is_whole(part, value) => Loss::Members,
             _ => return,
         };

@@ -13,7 +13,7 @@ use crate::implied_owners::Evidence;
 use crate::json::{Scalar, Value};
 use crate::keys::KeyVersion;
 use crate::person_fields::{is_named_id, is_second_id, single_id};
-use crate::person_ids::{is_person_id, usual_spelling};
+use crate::person_ids::{is_generated_key, is_person_id, usual_spelling};
 use crate::place::Place;
 use crate::planner::Planner;
 use crate::rules::{Kind, Rule, Rules};
@@ -49,7 +49,7 @@ impl<'a> Planner<'a> {
     /// Returns whether the member `key` of the map `name` is the record of the person with that id. If it could describe
     /// anybody else, it is treated like any other member.
     pub(crate) fn is_keyed_record(&mut self, name: &str, key: &str, value: &Value) -> bool {
-        let could_be_id = key.contains(char::is_numeric)
+        let could_be_id = (key.contains(char::is_numeric) || is_generated_key(key))
             && is_person_id(key)
             && !key.contains('@')
             && !(key.contains('-') && is_date(key, None));

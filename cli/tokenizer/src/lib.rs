@@ -45,6 +45,7 @@ mod nearby_values;
 mod note_dates;
 mod notices;
 mod numbers;
+mod object_members;
 mod ordinary_words;
 mod owners;
 mod partial_dates;

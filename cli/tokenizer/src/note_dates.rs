@@ -261,17 +261,32 @@ fn is_part_of_word(text: &str, range: Range<usize>) -> bool {
         || after.strip_prefix('_').unwrap_or(after).starts_with(is_letter)
 }
 
-/// Returns whether a `date` with dots follows a word such as "version" in the text `before` it.
+/// Returns whether a `date` with dots may be a version, to judge by the text `before` it. No list has the names of all
+/// programs, so one without leading zeros, such as `1.2.2019`, must not follow any word that does not announce a date.
 fn may_be_version(before: &str, date: &str) -> bool {
-    const WORDS: [&str; 10] = [
-        "build", "firmware", "patch", "release", "rev", "revision", "software", "update", "ver", "version",
-    ];
-    let before = before.trim_end_matches([' ', ':', '.']);
-    let word = before
+    const VERSION_WORDS: &str = "build firmware patch release rev revision software update v ver version";
+    const GERMAN_WORDS_BEFORE_DAY: &str = "ab am bis datum dem den geb nach oder seit und vom von zum";
+    let without_signs = before.trim_end_matches([' ', ':', '.']);
+    let word = without_signs
         .rsplit(|sign: char| !sign.is_alphabetic())
         .next()
         .unwrap_or_default();
-    date.contains('.') && WORDS.iter().any(|other| word.eq_ignore_ascii_case(other))
+    let is_among = |words: &str| words.split(' ').any(|other| word.eq_ignore_ascii_case(other));
+    let is_unpadded =
+        date.len() < "DD.MM.YYYY".len() && !date.contains(|sign: char| sign == ' ' || sign.is_alphabetic());
+    date.contains('.')
+        && (is_among(VERSION_WORDS)
+            || is_unpadded && !word.is_empty() && !introduces_day(before) && !is_among(GERMAN_WORDS_BEFORE_DAY))
+}
+
+/// Returns the length of the time with an offset that begins the text `after` a date. Summer time would reveal the shift.
+pub(crate) fn length_of_time_with_offset(after: &str) -> usize {
+    static TIME: LazyLock<Regex> = LazyLock::new(|| {
+        crate::compile(
+            r"(?-u)^,? \d\d?:\d\d(?::\d\d ?[+-]| ?(?:GMT|UTC)[+-]|:\d\d ?(?:GMT|UTC)[+-]| ?\+)(?:0\d|1[0-4]):?[034][05]\b",
+        )
+    });
+    TIME.find(after).map_or(0, |time| time.end())
 }
 
 /// Returns whether the ISO date at `range` is one end of a period whose other end has no year, and so would not move.

@@ -291,10 +291,21 @@ pub(crate) fn has_word_of_name(name: &str) -> bool {
             || TITLES.contains(&word)
             || !word.contains(char::is_alphabetic)
     };
-    // These are like an email address, `#REF!` and `[object Object]`.
-    let is_other_value =
-        name.contains('@') && !name.contains(' ') || name.starts_with(['#', '=', '<']) || name.starts_with("[object ");
+    // These are like an email address, `#REF!`, `Ko****` and `[binary data]`. A list of names has commas or quotation marks.
+    let is_other_value = name.contains('@') && !name.contains(' ')
+        || name.starts_with(['#', '=', '<', '$'])
+        || name.contains("**")
+        || name.starts_with(['[', '(']) && name.ends_with([']', ')']) && !name.contains([',', '"', '\''])
+        || is_encoded(name);
     !is_other_value && (name == "na" || name.contains(is_unspaced) || !words(name).all(is_marker))
+}
+
+/// Returns whether `text` is like a hash or a ciphertext, whose digits alternate with letters.
+fn is_encoded(text: &str) -> bool {
+    const BYTES_MIN: usize = 16;
+    let pairs = text.bytes().zip(text.bytes().skip(1));
+    let mut changes = pairs.filter(|(first, second)| first.is_ascii_digit() && second.is_ascii_alphabetic());
+    text.len() >= BYTES_MIN && !text.contains(' ') && (text.ends_with('=') || changes.nth(1).is_some())
 }
 
 /// Returns whether `value` says yes or no.

@@ -20,7 +20,7 @@ use crate::json::{Value, is_identifier, is_number};
 use crate::keys::KeyVersion;
 use crate::name_owners::{has_other_owner, is_role_at_work};
 use crate::notices::NoticeKind;
-use crate::person_fields::{PersonFields, is_named_id, single_id};
+use crate::person_fields::{PersonFields, is_named_id, is_other_record, single_id};
 use crate::person_ids::{has_thousands, id_in_link, ids_in_cell, is_person_id};
 use crate::place::Place;
 use crate::planner::{Planner, type_name};
@@ -126,10 +126,12 @@ impl<'a> Planner<'a> {
         // An erasure depends on this, so it holds for the sets of earlier releases too.
         let has_plain_id = fields.has_only_plain_id() && !fields.own_ids.is_empty();
         // A visit whose patient has no id is not the record of the patient with its own id.
-        if let Some(name) = fields
-            .embedded_patient
-            .filter(|_| has_plain_id && !is_owned && implied_owner.is_none())
+        let mut embedded_people = fields.embedded_people.iter();
+        if has_plain_id
+            && !is_owned
+            && implied_owner.is_none()
             && (self.keys.version() == KeyVersion::Two || self.keys.stores_people())
+            && let Some(name) = embedded_people.find(|name| is_other_record(name, self.rules, self.keys.version()))
         {
             self.leave_out(NoticeKind::Unidentified, name);
             return None;
@@ -575,12 +577,9 @@ impl<'a> Planner<'a> {
                 .is_some_and(|error| !is_no_error(error) && !is_measurement(error));
         let part = self.plan(value, place);
         if place.is_among_things_of_others
-            && self.keys.stores_people()
-            && self.appearances.len() == start.1
-            && let Some(rule) = self.fields.get(start.0).map(|field| Arc::clone(&field.rule))
+            && let Some(field) = self.take_unowned_fields(start)
         {
-            self.fields.truncate(start.0);
-            return self.leave_out(NoticeKind::NoPersonField, &rule.field);
+            return self.leave_out(NoticeKind::NoPersonField, &field);
         }
         // A doctor or a ward describes none of the people, whose keys their fields would otherwise need.
         for field in self.fields.iter_mut().skip(start.0).take_while(|_| is_included_other) {
@@ -593,6 +592,15 @@ impl<'a> Planner<'a> {
             }
             part => part,
         }
+    }
+
+    /// With stored people, drops the fields since these positions if no person has appeared among them. Returns the name of the
+    /// first one.
+    pub(crate) fn take_unowned_fields(&mut self, (first_field, first_appearance): (usize, usize)) -> Option<String> {
+        (self.keys.stores_people() && self.appearances.len() == first_appearance).then_some(())?;
+        let name = self.fields.get(first_field)?.rule.field.clone();
+        self.fields.truncate(first_field);
+        Some(name)
     }
 
     /// Returns whether the fields from `first_field` on have a birthday or a part of a name outside any record.

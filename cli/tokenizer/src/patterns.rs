@@ -320,11 +320,16 @@ fn is_shorthand(address: &str) -> bool {
 /// Returns the `range` of an email address without the next sentence's first word, as in `Seen@clinic.No chest pain`.
 fn without_negation(text: &str, range: Range<usize>) -> Range<usize> {
     const WORDS: &str = "Denied Denies Neg Negative Never Nil No Non None Not Without";
+    const PLACES_AND_TIMES: &str =
+        "am bedside bedtime clinic gp home hospital hs night noon office pm rest school ward work";
+    let is_among = |words: &str, word: &str| words.split(' ').any(|other| other.eq_ignore_ascii_case(word));
     // Norway's addresses end with `.no`.
-    let is_negation =
-        |word: &str| word != "no" && word != "NO" && WORDS.split(' ').any(|other| other.eq_ignore_ascii_case(word));
+    let is_negation = |start: &str, word: &str| {
+        let domain = start.rsplit('@').next().unwrap_or(start);
+        is_among(WORDS, word) && (word != "no" && word != "NO" || is_among(PLACES_AND_TIMES, domain))
+    };
     match text[range.clone()].rsplit_once('.') {
-        Some((start, word)) if is_negation(word) && text[range.end..].starts_with(' ') => {
+        Some((start, word)) if is_negation(start, word) && text[range.end..].starts_with(' ') => {
             range.start..range.start + start.len()
         }
         _ => range,

@@ -4,10 +4,10 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use crate::dates::Shift;
-use crate::envelopes::{has_things, is_named_thing, is_type_wrapper};
+use crate::envelopes::{NAME_BYTES_MAX, has_things, is_named_thing, is_type_wrapper};
 use crate::field_names::{
-    is_foreign_key, is_full_name, is_plain_name, is_subject_of_record, is_word_for_relative, is_word_for_staff,
-    personal_kind, precedes_person,
+    embedded_subject, has_own_ids, is_foreign_key, is_full_name, is_plain_name, is_role_of_subject,
+    is_subject_of_record, is_word_for_relative, is_word_for_staff, personal_kind, precedes_person,
 };
 use crate::field_words::{ends_with_word, has_id_abbreviation};
 use crate::flattened_columns::{
@@ -148,8 +148,8 @@ pub(crate) struct PersonFields<'v, 'r> {
     pub(crate) unreadable: Option<&'r Rule>,
     /// The rule of an `_id` that stands alone, although people have their ids in `id`.
     pub(crate) generated_key: Option<&'r Rule>,
-    /// A field such as `patient` or `patient.name`, in a record without a name or a birthday of its own.
-    pub(crate) embedded_patient: Option<&'v str>,
+    /// The members such as `patient` or `customer`, in a record without a name or a birthday of its own.
+    pub(crate) embedded_people: Vec<&'v str>,
     pub(crate) has_id: bool,
     /// Whether the record has a field such as `medication_id`.
     pub(crate) has_id_of_thing: bool,
@@ -204,9 +204,7 @@ impl<'v, 'r> PersonFields<'v, 'r> {
                 fields.renamed_id = single_id(value).map(|id| (name, id));
             }
             fields.has_id_of_other_person = fields.has_id_of_other_person || is_id_of_other_person(name);
-            if is_embedded_patient(name, value) {
-                fields.embedded_patient = Some(name);
-            }
+            fields.embedded_people.extend(embedded_person(member));
             let Some(rule) = rule else {
                 // PHP writes a date as an object.
                 fields.has_birthday |= version == KeyVersion::Two
@@ -317,7 +315,7 @@ impl<'v, 'r> PersonFields<'v, 'r> {
             }
         }
         fields.own_ids.extend(counter.filter(|_| fields.own_ids.is_empty()));
-        fields.embedded_patient.take_if(|_| has_own_name || has_own_birthday);
+        fields.embedded_people.retain(|_| !has_own_name && !has_own_birthday);
         // Only its name shows that a record with such an id is from a copy.
         if has_name_token && version == KeyVersion::Two {
             let mut ids = fields.named_ids.iter().chain(&fields.own_ids);
@@ -572,12 +570,32 @@ pub(crate) fn is_counter(name: &str, value: &Value) -> bool {
     matches!(name, "$id" | "@id") && matches!(value, Value::Scalar(number) if number.as_str().parse::<u32>().is_ok())
 }
 
-/// Returns whether a member has a patient's record or lacks one, or a column has a field of that record.
-fn is_embedded_patient(name: &str, value: &Value) -> bool {
-    name.split_at_checked("patient".len()).is_some_and(|(start, rest)| {
-        start.eq_ignore_ascii_case("patient")
-            && (rest.starts_with('.') || rest.is_empty() && matches!(value, Value::Object(_) | Value::Null))
-    })
+/// Returns the name of a member that has the person whom its object is about or lacks one, or the `patient` of a column
+/// such as `patient.name`.
+fn embedded_person<'v>((name, _, value): Member<'v, '_>) -> Option<&'v str> {
+    let member = match value {
+        Value::Object(_) | Value::Null => name,
+        _ => name.split_once('.')?.0,
+    };
+    let lacks_id = || !has_own_id(value) && member.len() <= NAME_BYTES_MAX;
+    let is_person = || match embedded_subject(member) {
+        Some((word, may_be_appendix)) => word != "mrn" && (!may_be_appendix || *value != Value::Null),
+        None => is_role_of_subject(member) && !has_own_ids(member) && *value != Value::Null,
+    };
+    (member.eq_ignore_ascii_case("patient") || lacks_id() && is_person()).then_some(member)
+}
+
+/// Returns whether the `member` with that person shows that its object is a visit or the like. A person's own record can have
+/// its name in a `person` or in `patient_details`, and then `person_record` lists those.
+pub(crate) fn is_other_record(member: &str, rules: &Rules, version: KeyVersion) -> bool {
+    let may_group_fields =
+        || embedded_subject(member).is_some_and(|(word, may_be_appendix)| may_be_appendix || word == "person");
+    member.eq_ignore_ascii_case("patient")
+        || version == KeyVersion::Two
+            && match rules.record_forms.are_known() {
+                true => !rules.record_forms.person.has_member(member),
+                false => !may_group_fields(),
+            }
 }
 
 /// Returns whether `name` is MongoDB's `_id`, or the `$id` with which a DBRef refers to that.

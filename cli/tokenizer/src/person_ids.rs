@@ -66,6 +66,12 @@ pub(crate) fn is_random_id(text: &str) -> bool {
     text.len() >= CASE_SENSITIVE_CHARS_MIN && text.contains(char::is_lowercase) && 4 * capital_count > text.len()
 }
 
+/// Returns whether the name of a member is like the keys of Firebase, some of which have no digit.
+pub(crate) fn is_generated_key(name: &str) -> bool {
+    const KEY_BYTES: [usize; 2] = [20, 28];
+    KEY_BYTES.contains(&name.len()) && !name.contains(' ') && is_random_id(name)
+}
+
 /// Returns whether `id` is like `7`, `P1001` or a UUID. An API can take `007`, `7e0` and `7-ann` for 7, and a word such as
 /// `discharged` for no id at all.
 pub fn is_plain_id(id: &str) -> bool {
@@ -380,7 +386,7 @@ fn has_national_groups(text: &str) -> bool {
 }
 
 /// Returns the id inside `="00123"`, `'00123` or `123.00`, as spreadsheets write it.
-fn id_in_spreadsheet(text: &str) -> Option<&str> {
+pub(crate) fn id_in_spreadsheet(text: &str) -> Option<&str> {
     let formula = || text.strip_prefix("=\"")?.strip_suffix('"');
     let integer = || {
         let (digits, zeros) = text.rsplit_once(['.', ','])?;
@@ -421,15 +427,14 @@ pub(crate) fn ids_without_qualifiers(text: &str) -> Vec<&str> {
 }
 
 fn id_after_label(text: &str) -> Option<&str> {
-    const LABELS: [&str; 6] = ["id", "mrn", "no", "nr", "number", "patient"];
+    const LABELS: [&str; 7] = ["chart", "id", "no", "nr", "num", "number", "pt"];
     let (label, id) = text.rsplit_once([' ', ':', '#', '.'])?;
     let mut words = label
         .split([' ', ':', '#', '.'])
         .filter(|word| !word.is_empty())
         .peekable();
-    let is_label =
-        words.peek().is_some() && words.all(|word| LABELS.iter().any(|label| label.eq_ignore_ascii_case(word)));
-    is_label.then_some(id)
+    let is_label = |word: &str| LABELS.iter().any(|label| label.eq_ignore_ascii_case(word)) || precedes_person(word);
+    (words.peek().is_some() && words.all(is_label) && !id.contains('@')).then_some(id)
 }
 
 /// Returns the spelling that all spellings of `id` have in common, unless that is `id` itself.

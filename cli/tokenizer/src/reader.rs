@@ -4,7 +4,7 @@ use std::sync::{Arc, LazyLock};
 
 use regex::Regex;
 
-use crate::csv::{Cell, Columns, HEADER_ROWS_MAX, Table, TableStart};
+use crate::csv::{Cell, Columns, HEADER_ROWS_MAX, Table, TableStart, is_word};
 use crate::document::{Document, Layout};
 use crate::encoding::TextDecoder;
 use crate::field_names::{is_word_for_relative, personal_kind};
@@ -18,6 +18,8 @@ use crate::{DEPTH_MAX, Error, RECORD_BYTES_MAX};
 const LONG_RECORD_BYTES: usize = 64 * 1024;
 /// The size in bytes up to which a cell without digits may be a heading.
 const HEADING_BYTES_MAX: usize = 32;
+/// The number of digits that an unknown heading can have, as `icd10` does.
+const HEADING_DIGITS_MAX: usize = 2;
 /// The size in bytes from which a record leaves the buffer as soon as it is parsed.
 const LARGE_RECORD_BYTES: usize = 4 * 1024 * 1024;
 
@@ -68,6 +70,8 @@ pub struct RecordReader {
     has_dropped_text: bool,
     /// Whether the latest row of the table had an id with a digit.
     had_numbered_id: bool,
+    /// Whether that id was a word such as `ann1`.
+    had_word_as_id: bool,
     /// Whether the table has begun with a row without such an id, or has had two in a row.
     has_other_ids: bool,
     follows_empty_row: bool,
@@ -375,20 +379,23 @@ impl RecordReader {
         };
         // Headings are written alike, in any language.
         let has_one_style = || {
-            let is_title =
-                |text: &String| text.starts_with(char::is_uppercase) && text.chars().skip(1).all(char::is_lowercase);
-            let is_plain = |text: &String| text.chars().all(|sign| sign.is_lowercase() || sign == '_');
+            let is_small = |sign: char| sign.is_lowercase() || sign.is_ascii_digit();
+            let is_title = |text: &String| text.starts_with(char::is_uppercase) && text.chars().skip(1).all(is_small);
+            let is_plain = |text: &String| text.chars().all(|sign| is_small(sign) || sign == '_');
             self.expects_unknown_headers && row.cells.len() > 2 && (texts().all(is_title) || texts().all(is_plain))
         };
         let follows_empty_row = std::mem::take(&mut self.follows_empty_row);
+        let could_be_heading = |text: &String| match text.matches(char::is_numeric).count() {
+            0 => text.contains(char::is_alphabetic) && is_person_id(text),
+            digit_count => digit_count <= HEADING_DIGITS_MAX && !self.had_word_as_id && is_word(text),
+        };
         let begins_table = self.had_numbered_id
-            && texts().all(|text| {
-                text.contains(char::is_alphabetic) && !text.contains(char::is_numeric) && is_person_id(text)
-            })
+            && texts().all(could_be_heading)
             && (follows_empty_row || !self.has_other_ids && (has_personal_heading() || has_one_style()));
         let is_numbered = table.ids_in(&row.cells).any(|id| id.contains(char::is_numeric));
         self.has_other_ids |= !is_numbered && !self.had_numbered_id;
         self.had_numbered_id = is_numbered;
+        self.had_word_as_id = table.ids_in(&row.cells).any(is_word);
         if row.cells.len() == columns.names.len()
             && !self.has_one_header
             && (begins_table || table.is_header(&row.cells, score))

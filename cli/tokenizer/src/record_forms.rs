@@ -45,6 +45,12 @@ impl FieldList {
         }
     }
 
+    /// Returns whether the list has `name`, or a column such as `name.first`.
+    pub(crate) fn has_member(&self, name: &str) -> bool {
+        let mut parents = self.0.values().filter_map(|column| Some(column.split_once('.')?.0));
+        self.0.contains_key(&normalize(name)) || parents.any(|parent| parent.eq_ignore_ascii_case(name))
+    }
+
     /// Returns the first of these names that `other` lacks.
     fn first_outside(&self, other: &Self) -> Option<&str> {
         let (_, name) = self.0.iter().find(|(letters, _)| !other.0.contains_key(*letters))?;

@@ -7,7 +7,7 @@ use crate::captions::CaptionFilter;
 use crate::csv::{Cell, Columns};
 use crate::document::{Document, Layout, Part};
 use crate::envelopes::has_subjects;
-use crate::flattened_columns::has_name_of_other;
+use crate::flattened_columns::{has_name_of_other, has_shared_date};
 use crate::json::Value;
 use crate::keys::KeyVersion;
 use crate::notices::NoticeKind;
@@ -23,13 +23,26 @@ pub(crate) struct TablePlan {
     pub(crate) columns: Arc<Columns>,
     /// The rule for each column.
     rules: Vec<Option<Arc<Rule>>>,
+    /// The positions of the columns whose dates are not those of a row's person.
+    shared_dates: BTreeSet<usize>,
     captions: CaptionFilter,
 }
 
 impl TablePlan {
     pub(crate) fn new(columns: Arc<Columns>, rules: &Rules, version: KeyVersion) -> Self {
+        let rules = rules.for_columns(&columns, version);
+        let is_shared = |((name, rule), position): ((&String, &Option<Arc<Rule>>), usize)| {
+            has_shared_date(name, rule.as_ref()?, &columns.names).then_some(position)
+        };
         Self {
-            rules: rules.for_columns(&columns, version),
+            shared_dates: columns
+                .names
+                .iter()
+                .zip(&rules)
+                .zip(0..)
+                .filter_map(is_shared)
+                .collect(),
+            rules,
             columns,
             captions: CaptionFilter::default(),
         }
@@ -97,7 +110,11 @@ impl Planner<'_> {
             let place = Place {
                 name,
                 rule: rule.as_ref(),
-                person: owners.people.first().copied(),
+                person: owners
+                    .people
+                    .first()
+                    .copied()
+                    .filter(|_| !table.shared_dates.contains(&parts.len())),
                 is_record_id: owners.has_record_ids && is_own_key(name, rule.as_ref(), self.keys.version())
                     || other_ids.contains(&name),
                 has_other_name: rule.as_ref().is_some_and(|rule| {

@@ -11,6 +11,7 @@ use crate::escapes::unescape;
 use crate::json::Value;
 use crate::known_person::BARE_DIGITS_MIN;
 use crate::numbers::{digits_of, without_country_code};
+use crate::person_ids::id_in_spreadsheet;
 use crate::quick_search::has_digits;
 use crate::text::is_unspaced;
 use crate::units::starts_with_unit;
@@ -99,6 +100,9 @@ fn contents_of(class: ValueClass, value: &str) -> Vec<String> {
     {
         contents.push(text.to_owned());
     }
+    if !class.is_name() && value.starts_with(['\'', '=']) {
+        contents.extend(id_in_spreadsheet(value).map(str::to_owned));
+    }
     if class.is_name() && value.contains('_') {
         contents.push(value.replace('_', " "));
     }
@@ -154,6 +158,13 @@ fn usual_forms(class: ValueClass, value: &str) -> Vec<String> {
             let lines = value.lines().map(str::trim).filter(|line| line.contains(' '));
             lines.map(str::to_owned).collect()
         }
+        // An American postal code can have four more digits.
+        ValueClass::Town if value.split('-').map(str::len).eq([5, 4]) && !value.contains(char::is_alphabetic) => value
+            .split('-')
+            .take(1)
+            .map(str::to_owned)
+            .chain([digits_of(value)])
+            .collect(),
         // The street of an address in one line.
         ValueClass::Alias | ValueClass::Town if value.contains(',') && value.contains(char::is_alphabetic) => {
             let is_street =

@@ -71,6 +71,8 @@ fn a_date_in_a_note_moves_in_any_usual_format_or_is_removed() {
             "Pain score 7\n[removed]; Stay:10-[removed]",
         ),
         ("", "4.3.2026 ng tube", "DAY ng tube"),
+        ("", "am 4.3.2026, OP 04.03.2026", "am DAY, OP DAY"),
+        ("", "sent on 4 Mar 2026 10:00:00 +0100", "sent on DAY 09:00:00 +0000"),
         ("", "heparin dec 5 2000 units", "heparin dec 5 2000 units"),
         (
             "",

@@ -13,6 +13,7 @@ fn a_second_header_is_noticed_although_a_heading_has_a_digit() {
         "patient_id,hba1c,surname",
         "spo2,patient_id,surname",
         "mrn,q101,2025 visits",
+        "key2,hba1c,Nachname",
     ] {
         let table = format!("id,name,code\n1,Ann,B20\n{header}\n2,6.5,Lee\n");
         let result = Run::new(FIELDS).stream(table.as_bytes(), None, 64);

@@ -96,7 +96,16 @@ fn a_row_with_a_plain_name_is_not_taken_for_its_users() {
 
 #[test]
 fn an_id_with_a_label_or_an_authority_needs_the_key_of_the_bare_one() {
-    for id in ["7^^^HOSP^MR", "7^^^A~7^^^B", "No. 7", "No.7", "MRN:7", "ID #7"] {
+    for id in [
+        "7^^^HOSP^MR",
+        "7^^^A~7^^^B",
+        "No. 7",
+        "No.7",
+        "MRN:7",
+        "ID #7",
+        "Pt 7",
+        "Customer no. 7",
+    ] {
         let mut run = Run::with_keys(rules("mrn=person; code=keep"), true, KeyVersion::Two);
         run.release(id);
         let table = format!("mrn,code\n{id},B20\n");
@@ -178,6 +187,8 @@ fn a_note_keeps_its_meaning_beside_a_version_or_an_at_sign() {
     let mut run = Run::with_keys(rules("id=person; name=name; note=text"), false, KeyVersion::Two);
     for (note, expected) in [
         ("since version 2024.1.3", "since version [removed]"),
+        ("seen@home.no pain", "_.no pain"),
+        ("app v 2024.1.3, driver 1.2.2019", "app v [removed], driver [removed]"),
         ("seen@home.not eating", "_.not eating"),
         ("EF 55%@rest.no effusion", "EF 55%@rest.no effusion"),
         ("10u@breakfast.Stop metformin", "10u@breakfast.Stop metformin"),
@@ -206,4 +217,69 @@ fn a_record_under_max_needs_its_persons_key() {
     assert!(!run.hide(record).contains("B20"));
     run.release("2");
     assert!(run.hide(record).contains("B20"));
+}
+
+#[test]
+fn a_visit_is_left_out_if_its_person_has_no_id_under_any_usual_name() {
+    let mut rules = rules("id=person; last_name=name; code=keep");
+    for has_forms in [false, true] {
+        let mut run = Run::with_keys(rules.clone(), false, KeyVersion::Two);
+        for member in ["subject", "customer", "Resident", "patientInfo"] {
+            let shown = run.hide(&json!([{"id": 2, "code": "B20", member: {"last_name": "Lee"}}]).to_string());
+            assert_eq!(shown.contains("B20"), member == "patientInfo" && !has_forms, "{member}");
+        }
+        assert!(!run.hide("id,code,subject.last_name\n2,B20,Lee\n").contains("B20"));
+        assert!(
+            run.hide(r#"{"id":2,"code":"B20","person":{"last_name":"Lee"}}"#)
+                .contains("B20")
+        );
+        rules.record_forms.person = ["code", "person"].into_iter().collect();
+    }
+}
+
+#[test]
+fn a_map_of_visits_or_of_patients_does_not_outlive_an_erasure() {
+    let mut run = Run::with_keys(rules("id=person; code=keep; status=keep"), true, KeyVersion::Two);
+    run.release("7");
+    for visits in [json!({"code": "B20"}), json!({"v1": {"code": "B20"}})] {
+        let shown = run.hide(&json!({"id": 7, "status": "active", "doctor": {"visits": visits}}).to_string());
+        assert!(shown.contains("active") && !shown.contains("B20"), "{shown}");
+    }
+    run.release("-NxAbCdEfGhIjKlMnOpQ");
+    let patients = json!({"-NxAbCdEfGhIjKlMnOpQ": {"code": "I10"}, "-NxZyXwVuTsRqPoNmLkJ": {"code": "B20"}});
+    let shown = run.hide(&json!({"patients": patients}).to_string());
+    assert!(shown.contains("I10") && !shown.contains("B20"), "{shown}");
+}
+
+#[test]
+fn the_dates_in_a_doctors_columns_do_not_move_with_each_patient() {
+    let mut run = Run::with_keys(rules("id=person; created=date"), false, KeyVersion::Two);
+    let shown = run.hide("id,created,doctor.id,doctor.profile.created\n7,2020-02-03,3,2020-02-03\n");
+    assert!(shown.contains(",20") && shown.ends_with(",\n"), "{shown}");
+}
+
+#[test]
+fn a_mask_or_a_hash_in_place_of_a_name_does_not_let_notes_pass() {
+    for (name, is_name) in [
+        ("[binary data]", false),
+        ("(not given)", false),
+        ("Ko******", false),
+        ("5d41402abc4b2a76b9719d911017c592", false),
+        ("S293YWxza2kgQW5uYQ==", false),
+        ("Abe604 Kowalski123", true),
+        ("Ann Kowalski (Lee)", true),
+    ] {
+        let shown =
+            Run::new("id=person; name=name; note=text").json(&json!({"id": 8, "name": name, "note": "Kowalski came"}));
+        assert_eq!(shown.get("note").is_some(), is_name, "{name}");
+    }
+}
+
+#[test]
+fn a_note_loses_a_postal_code_that_its_field_writes_differently() {
+    for zip in ["'01103", "=\"01103\"", "01103-1234"] {
+        let record = json!({"id": 1, "name": "Ann Lee", "zip": zip, "note": "lives in 01103"});
+        let shown = Run::new("id=person; name=name; zip=alias; note=text").json(&record);
+        assert_eq!(blank(shown["note"].as_str().unwrap()), "lives in _", "{zip}");
+    }
 }

@@ -15,7 +15,7 @@ use crate::place::Place;
 
 /// The members whose fields have a figure about many records, as Prisma's `_count.id` does. A plain `max` or `min`
 /// can have one person's record.
-const AGGREGATES: [&str; 9] = [
+const AGGREGATES: [&str; 10] = [
     "_avg",
     "_count",
     "_max",
@@ -24,6 +24,7 @@ const AGGREGATES: [&str; 9] = [
     "avg",
     "count",
     "countDistinct",
+    "counts",
     "sum",
 ];
 
@@ -55,7 +56,7 @@ impl Rules {
         let has_own_id = LazyCell::new(|| members.iter().any(|(name, _)| name.eq_ignore_ascii_case("id")));
         for ((name, value), rule) in members.iter().zip(rules) {
             rule.take_if(|rule| match place.person.map(|_| place.name) {
-                _ if rule.names_person() && AGGREGATES.contains(&place.name) => true,
+                _ if rule.names_person() && !place.is_item && is_aggregate(place.name) => true,
                 _ if is_counter(name, value) => version == KeyVersion::Two && rule.names_person() && *has_own_id,
                 // An insurance with an id of its own is a plan, whose code is not the person's.
                 Some(parent) if name == "code" && is_kept_by_accident(&format!("{parent}.code"), rule) => {
@@ -80,4 +81,8 @@ impl Rules {
             && !self.kept_namesakes.contains(name.trim())
             && normalize(name) == normalize(&rule.field)
     }
+}
+
+fn is_aggregate(name: &str) -> bool {
+    AGGREGATES.iter().any(|other| other.eq_ignore_ascii_case(name))
 }
