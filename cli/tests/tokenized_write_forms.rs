@@ -120,3 +120,39 @@ async fn a_write_is_checked_under_other_names_and_forms() {
         agent.expect(&format!("--json @body.json $clinic/{path}"), ["200", "drugs"]);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_visit_neither_moves_through_an_action_or_a_shared_key_nor_loses_its_hidden_note() {
+    let world =
+        World::with_rule_set("--key prod/clinic --rule id=person --rule patient_id=person --rule note=text").await;
+    let (api, agent) = start_writer(&world);
+    let fetch = |path: &str, record: &str, field: &str| {
+        api.respond(JSON_HEAD, record.as_bytes());
+        after(&agent.curl(&format!("$clinic/{path}")), &format!(r#""{field}":""#)).to_owned()
+    };
+    let other = fetch("patients", r#"{"id":"9","name":"Jones","dob":"1980-05-15"}"#, "id");
+    let record = r#"{"id":"7","patient_id":"7","note":"Smith came"}"#;
+    let [visit, owner] = ["id", "patient_id"].map(|field| fetch("visits", record, field));
+    let write = |method: &str, action: &str, body: serde_json::Value, expected: [&str; 2]| {
+        fs::write(world.path("body.json"), body.to_string()).unwrap();
+        agent.expect(
+            &format!("-X {method} --json @body.json $clinic/visits/{visit}{action}"),
+            expected,
+        );
+    };
+    let refusal = ["403", "another person"];
+    write("PATCH", "", json!({"patient_id": other}), refusal);
+    write(
+        "PATCH",
+        "",
+        json!({"patient@odata.bind": format!("/patients/{other}")}),
+        refusal,
+    );
+    write("POST", "/handover", json!({"patient_id": other}), refusal);
+    write("POST", "/close", json!({"patient_id": owner}), ["200", "patient_id"]);
+    write("PATCH", "", json!({"note": "Called back"}), ["403", "may_replace"]);
+
+    assert_eq!(fetch("labs", r#"{"id":"7","patient_id":"8"}"#, "id"), visit);
+    write("PATCH", "", json!({"patient_id": other}), refusal);
+    write("PATCH", "", json!({"patient_id": owner}), ["200", "patient_id"]);
+}

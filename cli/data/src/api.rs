@@ -245,8 +245,10 @@ impl ApiFilter {
             .as_deref()
             .or(path.rsplit('/').next())
             .filter(|_| link.is_some() && origin.may_write);
-        if let Some((token, owner)) = token.and_then(|token| Some((token, self.issued.lock().only_owner_of(token)?))) {
-            origin.record_owners.insert(token, owner);
+        if let Some(token) = token {
+            origin
+                .record_owners
+                .insert(token, self.issued.lock().record_owners_of(token));
         }
         // This parameter is the link's, and not the program's own.
         if let Some(link) = &link {

@@ -291,7 +291,13 @@ impl Origin {
                 .get(key.stand_in())
                 .filter(|owner| !is_own_id(key, owner))
         });
-        self.unsafe_fields.owner_changes.has_any(&named.chain(owners).collect())
+        // Elsewhere, a stand-in of several people is more likely their doctor's.
+        let segments = || self.written_path.split(['/', '(', ')']);
+        let shared_keys = segments().zip(segments().skip(1)).filter(|(name, _)| has_things(name));
+        let mut possible_owners = shared_keys.filter_map(|(_, key)| self.record_owners.possible_owners(key));
+        let changes = &self.unsafe_fields.owner_changes;
+        changes.has_any(&named.chain(owners).collect())
+            || possible_owners.any(|owners| changes.have_owner_outside(owners))
     }
 
     /// Returns why the notes of the request must not be stored.

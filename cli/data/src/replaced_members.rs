@@ -67,7 +67,7 @@ pub(crate) fn is_replacing_statement(text: &str) -> bool {
 }
 
 /// Returns whether a `segment` of a path is like `7`, `P1001`, `Patients(7)` or a token, and not like `R4` or `icd10`.
-fn has_id(segment: &str) -> bool {
+pub(crate) fn has_id(segment: &str) -> bool {
     const DIGITS_MIN: usize = 3;
     segment.starts_with(char::is_numeric)
         || segment.matches(char::is_numeric).count() >= DIGITS_MIN
@@ -271,8 +271,10 @@ fn find_incomplete_member<'v>(body: &'v Value, tokenizer: &Tokenizer) -> Option<
     // SCIM's clients write operations in any case.
     let operation = body.member("op").and_then(Value::as_text).map(str::to_ascii_lowercase);
     let (operation, new_value) = (operation.as_deref(), body.member("value"));
-    // A hidden single value may get a new one. But typed clients send null for each field that they have not seen.
+    // A hidden single value may get a new one. But typed clients send null for each field that they have not seen, and
+    // agents append to a note that they take for empty.
     let is_lost = |name: &str, new_value: Option<&Value>| match loss_of(name, tokenizer) {
+        Some(Loss::Unknown) if is_hidden_note(name, tokenizer) => true,
         Some(Loss::Unknown) => matches!(new_value, Some(Value::Array(_) | Value::Null)),
         loss => loss.is_some(),
     };
@@ -305,6 +307,7 @@ fn find_incomplete_member<'v>(body: &'v Value, tokenizer: &Tokenizer) -> Option<
         // The path of the operation says what its value replaces.
         ("value", _) if is_in_member => None,
         (name, value) if replaces_member(value) && is_lost(name, Some(value)) => Some(name),
+        (name, Value::Scalar(_)) if is_hidden_note(last_name_in(name), tokenizer) => Some(last_name_in(name)),
         // A form repeats the name for each item, and some APIs accept one item as a list. FHIR does neither.
         (name, Value::Scalar(_))
             if !tokenizer.rules().writes_fhir()
@@ -404,6 +407,11 @@ fn replaces_member(value: &Value) -> bool {
 fn loss_of(name: &str, tokenizer: &Tokenizer) -> Option<Loss> {
     let may_be_replaced = tokenizer.rules().may_replace.iter().any(|entry| entry == name);
     tokenizer.loss_of_member(name).filter(|_| !may_be_replaced)
+}
+
+/// Returns whether a member of this `name` has had a note that the run has removed.
+fn is_hidden_note(name: &str, tokenizer: &Tokenizer) -> bool {
+    loss_of(name, tokenizer) == Some(Loss::Unknown) && tokenizer.rules().have_note_in(name)
 }
 
 /// Returns the `address` of `/address/0` or `Patient.address[0]`, if such a list has lost items.

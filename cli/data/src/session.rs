@@ -171,9 +171,7 @@ impl Session {
             .filter(|_| origin.may_write)
             .map(RestoredValue::stand_in)
         {
-            if let Some(owner) = issued.only_owner_of(stand_in) {
-                origin.record_owners.insert(stand_in, owner);
-            }
+            origin.record_owners.insert(stand_in, issued.record_owners_of(stand_in));
         }
         origin
             .restored_texts

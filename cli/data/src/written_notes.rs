@@ -14,21 +14,35 @@ use crate::named_people::{PEOPLE_MAX, Reach, has_things};
 /// The length beyond which the name of a member is not that of a key.
 const KEY_BYTES_MAX: usize = 64;
 
-/// For each stand-in of a request that the run has shown in the records of only one person, that person.
+/// The people in whose records the run has shown the stand-ins of a request.
 #[derive(Default)]
-pub(crate) struct RecordOwners(BTreeMap<String, PersonToken>);
+pub(crate) struct RecordOwners {
+    /// For each stand-in that was in the records of only one person, that person.
+    only: BTreeMap<String, PersonToken>,
+    /// The same for those of a few people. Two tables that count from 1 have the same keys.
+    possible: BTreeMap<String, Vec<PersonToken>>,
+}
 
 impl RecordOwners {
-    pub(crate) fn insert(&mut self, stand_in: &str, owner: PersonToken) {
-        self.0.insert(in_original_case(stand_in), owner);
+    pub(crate) fn insert(&mut self, stand_in: &str, owners: Vec<PersonToken>) {
+        match *owners {
+            [] => {}
+            [owner] => drop(self.only.insert(in_original_case(stand_in), owner)),
+            _ => drop(self.possible.insert(in_original_case(stand_in), owners)),
+        }
     }
 
     pub(crate) fn people(&self) -> impl Iterator<Item = PersonToken> {
-        self.0.values().copied()
+        self.only.values().copied()
     }
 
     pub(crate) fn get(&self, stand_in: &str) -> Option<PersonToken> {
-        self.0.get(&in_original_case(stand_in)).copied()
+        self.only.get(&in_original_case(stand_in)).copied()
+    }
+
+    /// Returns the people of a `stand_in` that was shown for a few.
+    pub(crate) fn possible_owners(&self, stand_in: &str) -> Option<&[PersonToken]> {
+        self.possible.get(&in_original_case(stand_in)).map(Vec::as_slice)
     }
 }
 
@@ -87,7 +101,7 @@ impl WrittenNotes {
             return Some(NoteRisk::OtherPerson);
         }
         let others = owners
-            .0
+            .only
             .iter()
             .filter(|(stand_in, _)| !self.stand_ins.contains(*stand_in));
         let candidates = [named, others.map(|(_, owner)| *owner).collect()];
@@ -225,7 +239,7 @@ impl<'a> NoteChecker<'a> {
         // Numbers precede tokens in this order.
         let numbers = self
             .owners
-            .0
+            .only
             .keys()
             .take_while(|stand_in| has_digits && !stand_in.starts_with("TKN"));
         let numbers = numbers.take(PEOPLE_MAX).filter(|number| note.contains(*number));

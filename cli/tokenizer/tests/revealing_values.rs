@@ -109,8 +109,8 @@ fn an_id_that_a_prompt_spells_differently_keeps_its_owner() {
         .unwrap();
     run.issued.remember_from_prompt(stand_ins);
     assert_eq!(
-        run.issued.only_owner_of(&token),
-        Some(run.tokenizer.keys().person_token("7"))
+        run.issued.record_owners_of(&token),
+        [run.tokenizer.keys().person_token("7")]
     );
 }
 

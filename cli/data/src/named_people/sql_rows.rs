@@ -218,7 +218,13 @@ fn mixes_notes(sql: &str, columns: &[Column], rules: &Rules) -> bool {
         let mut keys = GROUP
             .captures_iter(sql)
             .flat_map(|parts| parts.extract::<1>().1[0].split(','));
-        keys.any(|key| key.trim() == "1" || rules.name_person(key.trim().rsplit('.').next().unwrap_or_default()))
+        keys.any(|key| match key.trim().parse::<usize>() {
+            Ok(number) => columns
+                .iter()
+                .zip(1..)
+                .any(|(column, own)| own == number && rules.name_person(&column.name)),
+            Err(_) => rules.name_person(key.trim().rsplit('.').next().unwrap_or_default()),
+        })
     };
     columns.iter().any(|column| rules.name_person(&column.name))
         && CALL.captures_iter(sql).any(|parts| rules.have_note_in(&parts[1]))

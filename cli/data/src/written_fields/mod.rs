@@ -14,7 +14,7 @@ use symbolon_tokenizer::{
     with_usual_prefixes,
 };
 
-use self::owner_changes::OwnerChanges;
+use self::owner_changes::{OwnerChanges, may_move_record};
 use crate::disguised_stand_ins::{decoded_bytes, has_divided_number};
 use crate::fhir_patches::{has_inline_resource, is_reading_operation, patched_resources, replaces_shown_resource};
 use crate::named_people::{
@@ -127,6 +127,8 @@ pub(crate) struct FieldChecker<'a> {
     is_search: bool,
     /// Whether its path suggests that, and neither its method nor a statement contradicts it.
     may_be_search: bool,
+    /// Whether its path has an action such as `transfer`.
+    may_move_record: bool,
     found: &'a mut UnsafeFields,
 }
 
@@ -155,6 +157,7 @@ impl<'a> FieldChecker<'a> {
             has_checked_all_names: false,
             is_search: false,
             may_be_search: false,
+            may_move_record: false,
             found,
         }
     }
@@ -194,7 +197,7 @@ impl<'a> FieldChecker<'a> {
             Value::Object(members) if !matches!(&**members, [(name, _)] if name == "value") => "",
             _ => field_in_path(path),
         };
-        self.is_search = is_search(path);
+        (self.is_search, self.may_move_record) = (is_search(path), may_move_record(path));
         self.may_be_search = (only_finds_records(path) || !self.found.may_update && is_searching_call(path, &document))
             && !self.found.is_certain_write
             && !has_write_statement(&document);
@@ -358,6 +361,8 @@ impl<'a> FieldChecker<'a> {
                 self.found.has_disguised_stand_in |= has_divided_number(members, self.tokenizer);
                 for (name, value) in members {
                     self.note_text(field, name, false);
+                    // OData sets a relation in this way.
+                    let name = name.strip_suffix("@odata.bind").unwrap_or(name);
                     let outer_depth = self.enter(name);
                     let name = Some(last_name_in(name))
                         .filter(|name| name.len() <= NAME_BYTES_MAX)

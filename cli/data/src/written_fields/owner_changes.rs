@@ -7,10 +7,11 @@ use symbolon_tokenizer::field_names::{
     is_shared_by_people, is_word_for_patient, is_word_for_relative, refers_to_relative,
 };
 use symbolon_tokenizer::json::Value;
-use symbolon_tokenizer::{PersonToken, Rules, is_second_id};
+use symbolon_tokenizer::{PersonToken, Rules, field_words, is_second_id};
 
 use super::FieldChecker;
 use crate::named_people::{Reach, StoredValue, has_things};
+use crate::replaced_members::has_id;
 
 /// What a request says about the people of the records that it changes.
 #[derive(Default)]
@@ -30,6 +31,11 @@ impl OwnerChanges {
     pub(crate) fn has_any(&self, people: &BTreeSet<PersonToken>) -> bool {
         let people = &(people - &self.relatives) | &self.new_owners;
         self.has_other_owner || self.sets_owner && people.len() > 1
+    }
+
+    /// Returns whether a record gets a person who is not among its `possible_owners`.
+    pub(crate) fn have_owner_outside(&self, possible_owners: &[PersonToken]) -> bool {
+        self.new_owners.iter().any(|owner| !possible_owners.contains(owner))
     }
 }
 
@@ -108,7 +114,8 @@ impl FieldChecker<'_> {
     }
 
     fn may_change_owner(&self) -> bool {
-        self.found.may_update && !(self.is_in_read || self.is_in_condition || self.may_be_search)
+        (self.found.may_update || self.may_move_record)
+            && !(self.is_in_read || self.is_in_condition || self.may_be_search)
     }
 
     fn is_in_relative(&self) -> bool {
@@ -116,6 +123,31 @@ impl FieldChecker<'_> {
             .iter()
             .any(|name| is_word_for_relative(name) || refers_to_relative(name) || name.contains("contact"))
     }
+}
+
+/// Returns whether a POST to `path` may move or copy a record, as one to `/visits/7/transfer` or `/visits/reassign` does.
+pub(super) fn may_move_record(path: &str) -> bool {
+    const VERBS: [&str; 10] = [
+        "assign",
+        "change",
+        "clone",
+        "copy",
+        "duplicate",
+        "merge",
+        "move",
+        "reassign",
+        "relink",
+        "transfer",
+    ];
+    let mut segments = path.trim_end_matches('/').rsplit(['/', ':']);
+    let action = segments.next().unwrap_or_default();
+    let follows_record = segments.next().is_some_and(has_id)
+        && segments
+            .next()
+            .is_some_and(|name| has_things(name) && !is_shared_by_people(name));
+    // A plural is the name of the records that the request creates.
+    follows_record && !has_things(action) && !action.ends_with('s')
+        || field_words(action).iter().any(|word| VERBS.contains(&&**word))
 }
 
 /// Returns whether a field is like `patient_id`. A record number does not count, because correcting it moves nothing.

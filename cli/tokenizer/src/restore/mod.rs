@@ -34,6 +34,8 @@ const STAND_INS_MAX: usize = 100_000;
 const NUMBERS_MAX: usize = 3_000_000;
 /// The numbers of digits with which a number is turned back. A shorter one could be an ordinary quantity.
 const RESTORED_DIGITS: Range<usize> = 9..32;
+/// The number of further people with which a stand-in counts as a doctor's or the like, and not as the key of several tables.
+const OTHER_OWNERS_MAX: usize = 8;
 /// The characters that are escaped in a part of a URL.
 pub(crate) const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 /// The characters that can be syntax inside a part of a URL, as in `/patients/7:export`.
@@ -50,8 +52,8 @@ struct Original {
     is_shared: bool,
     /// The person in whose record it first was.
     record_owner: Option<PersonToken>,
-    /// Whether another person's record has had it since.
-    has_other_owner: bool,
+    /// The other people whose records have had it since, up to [`OTHER_OWNERS_MAX`].
+    other_owners: Vec<PersonToken>,
     /// Whether it stands for different values, as two people's email addresses that differ only in case do.
     is_ambiguous: bool,
     is_only_from_prompt: bool,
@@ -207,14 +209,13 @@ impl IssuedStandIns {
                 earlier.is_ambiguous || is_other && matches!(form, Form::Token) && !earlier.value.nfc().eq(value.nfc())
             });
             let is_only_from_prompt = is_from_prompt && earlier.is_none_or(|earlier| earlier.is_only_from_prompt);
-            let has_other_owner = earlier.is_some_and(|earlier| {
-                earlier.has_other_owner
-                    || earlier
-                        .record_owner
-                        .zip(record_owner)
-                        .is_some_and(|(first, second)| first != second)
-            });
-            let record_owner = earlier.and_then(|earlier| earlier.record_owner).or(record_owner);
+            let first_owner = earlier.and_then(|earlier| earlier.record_owner).or(record_owner);
+            let mut other_owners = earlier.map(|earlier| earlier.other_owners.clone()).unwrap_or_default();
+            let is_new_owner = |owner: &PersonToken| {
+                first_owner != Some(*owner) && other_owners.len() < OTHER_OWNERS_MAX && !other_owners.contains(owner)
+            };
+            let new_owner = record_owner.filter(is_new_owner);
+            other_owners.extend(new_owner);
             match earlier {
                 // A reference to a person does not say whose token it is, but their own record has.
                 Some(earlier) if owners.is_empty() => (owners, is_shared) = (earlier.owners.clone(), earlier.is_shared),
@@ -230,8 +231,8 @@ impl IssuedStandIns {
                 form,
                 owners,
                 is_shared,
-                record_owner,
-                has_other_owner,
+                record_owner: first_owner,
+                other_owners,
                 is_ambiguous,
                 is_only_from_prompt,
                 has_one_point,
@@ -268,17 +269,21 @@ impl IssuedStandIns {
         std::mem::take(&mut self.owners)
     }
 
-    /// Returns the person in whose records `stand_in` was shown, unless it was in those of several.
-    pub fn only_owner_of(&self, stand_in: &str) -> Option<PersonToken> {
+    /// Returns the people in whose records `stand_in` was shown, unless those are many.
+    pub fn record_owners_of(&self, stand_in: &str) -> Vec<PersonToken> {
         let key = match stand_in.contains(char::is_alphabetic) {
             // A link ends with its token.
             true => in_original_case(stand_in.rsplit(['/', '=']).next().unwrap_or(stand_in)),
             false => digits_of(stand_in).trim_start_matches('0').to_owned(),
         };
-        self.originals
+        let original = self
+            .originals
             .get(&key)
-            .filter(|original| !original.has_other_owner)?
-            .record_owner
+            .filter(|original| original.other_owners.len() < OTHER_OWNERS_MAX);
+        let owners = original
+            .into_iter()
+            .flat_map(|original| original.record_owner.iter().chain(&original.other_owners));
+        owners.copied().collect()
     }
 
     /// Returns the link for which `token` stands.
