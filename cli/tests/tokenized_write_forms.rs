@@ -150,7 +150,12 @@ async fn a_visit_neither_moves_through_an_action_or_a_shared_key_nor_loses_its_h
     );
     write("POST", "/handover", json!({"patient_id": other}), refusal);
     write("POST", "/close", json!({"patient_id": owner}), ["200", "patient_id"]);
-    write("PATCH", "", json!({"note": "Called back"}), ["403", "may_replace"]);
+    write("POST", &format!("/move/{other}"), json!({}), refusal);
+    write("PATCH", "", json!({"accompanied_by": other}), ["200", "patient_id"]);
+    write("PATCH", "", json!({"note": "Called back"}), ["403", "removed a note"]);
+    fetch("patients", r#"{"id":"7","name":"Smith","dob":"1980-05-15"}"#, "id");
+    fetch("visits", record, "note");
+    write("PATCH", "", json!({"note": "Called back"}), ["200", "patient_id"]);
 
     assert_eq!(fetch("labs", r#"{"id":"7","patient_id":"8"}"#, "id"), visit);
     write("PATCH", "", json!({"patient_id": other}), refusal);

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
+use symbolon_tokenizer::field_names::is_shared_by_people;
 use symbolon_tokenizer::field_names::{has_only_staff, is_word_for_patient, is_word_for_relative};
 use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{
@@ -291,13 +292,42 @@ impl Origin {
                 .get(key.stand_in())
                 .filter(|owner| !is_own_id(key, owner))
         });
-        // Elsewhere, a stand-in of several people is more likely their doctor's.
-        let segments = || self.written_path.split(['/', '(', ')']);
-        let shared_keys = segments().zip(segments().skip(1)).filter(|(name, _)| has_things(name));
-        let mut possible_owners = shared_keys.filter_map(|(_, key)| self.record_owners.possible_owners(key));
+        let named: BTreeSet<PersonToken> = named.collect();
         let changes = &self.unsafe_fields.owner_changes;
-        changes.has_any(&named.chain(owners).collect())
-            || possible_owners.any(|owners| changes.have_owner_outside(owners))
+        // Whatever a request for `/visits/7/…` is called, it has no use for another patient than that visit's.
+        let segments = || self.written_path.split(['/', '(', ')']);
+        let in_path = segments().filter_map(|segment| {
+            segment
+                .parse()
+                .ok()
+                .filter(|_| self.stands_for_person(segment, tokenizer))
+        });
+        let stated: BTreeSet<PersonToken> = changes.new_owners().chain(in_path).collect();
+        let has_visits = |name: &str| has_things(name) && !is_shared_by_people(name);
+        let has_other_owner = |(name, key): (&str, &str)| {
+            let owners = self.record_owners.possible_owners(key);
+            has_visits(name) && !owners.is_empty() && stated.iter().any(|person| !owners.contains(person))
+        };
+        segments().zip(segments().skip(1)).any(has_other_owner)
+            || changes.has_any(&named.into_iter().chain(owners).collect())
+    }
+
+    /// Returns whether `token` is that of a person's id, and not that of a visit.
+    fn stands_for_person(&self, token: &str, tokenizer: &Tokenizer) -> bool {
+        let value = self.restored.iter().find(|restored| restored.stand_in() == token);
+        value.is_some_and(|id| tokenizer.keys().person_token(id.value()).to_string() == token)
+    }
+
+    /// Returns the field of a note that a write may replace although the program has not seen it.
+    pub(crate) fn hidden_note_that_is_replaced(&self, tokenizer: &Tokenizer) -> Option<&str> {
+        let field = self
+            .unsafe_fields
+            .replaced_note
+            .as_deref()
+            .filter(|_| !self.unsafe_fields.is_replaceable)?;
+        let stand_ins = self.restored.iter().map(RestoredValue::stand_in);
+        let keys: Vec<&str> = stand_ins.chain(self.written_path.split('/')).collect();
+        tokenizer.may_select_hidden_note(&keys).then_some(field)
     }
 
     /// Returns why the notes of the request must not be stored.

@@ -271,11 +271,11 @@ fn find_incomplete_member<'v>(body: &'v Value, tokenizer: &Tokenizer) -> Option<
     // SCIM's clients write operations in any case.
     let operation = body.member("op").and_then(Value::as_text).map(str::to_ascii_lowercase);
     let (operation, new_value) = (operation.as_deref(), body.member("value"));
-    // A hidden single value may get a new one. But typed clients send null for each field that they have not seen, and
-    // agents append to a note that they take for empty.
+    // A hidden single value may get a new one. But typed clients send null for each field that they have not seen.
     let is_lost = |name: &str, new_value: Option<&Value>| match loss_of(name, tokenizer) {
-        Some(Loss::Unknown) if is_hidden_note(name, tokenizer) => true,
-        Some(Loss::Unknown) => matches!(new_value, Some(Value::Array(_) | Value::Null)),
+        Some(Loss::Unknown) => {
+            new_value.is_some_and(|value| matches!(value, Value::Array(_) | Value::Null) || value.as_text() == Some(""))
+        }
         loss => loss.is_some(),
     };
     let member_in = |path: &'v str| {
@@ -307,7 +307,6 @@ fn find_incomplete_member<'v>(body: &'v Value, tokenizer: &Tokenizer) -> Option<
         // The path of the operation says what its value replaces.
         ("value", _) if is_in_member => None,
         (name, value) if replaces_member(value) && is_lost(name, Some(value)) => Some(name),
-        (name, Value::Scalar(_)) if is_hidden_note(last_name_in(name), tokenizer) => Some(last_name_in(name)),
         // A form repeats the name for each item, and some APIs accept one item as a list. FHIR does neither.
         (name, Value::Scalar(_))
             if !tokenizer.rules().writes_fhir()
@@ -409,9 +408,9 @@ fn loss_of(name: &str, tokenizer: &Tokenizer) -> Option<Loss> {
     tokenizer.loss_of_member(name).filter(|_| !may_be_replaced)
 }
 
-/// Returns whether a member of this `name` has had a note that the run has removed.
-fn is_hidden_note(name: &str, tokenizer: &Tokenizer) -> bool {
-    loss_of(name, tokenizer) == Some(Loss::Unknown) && tokenizer.rules().have_note_in(name)
+/// Returns whether the run has removed a single value of this `name`, which the rules do not let a write replace.
+pub(crate) fn has_hidden_value(name: &str, tokenizer: &Tokenizer) -> bool {
+    loss_of(name, tokenizer) == Some(Loss::Unknown)
 }
 
 /// Returns the `address` of `/address/0` or `Patient.address[0]`, if such a list has lost items.

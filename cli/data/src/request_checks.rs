@@ -253,6 +253,14 @@ impl Session {
                     self.rule_set()
                 )));
             }
+            if let Some(field) = origin.hidden_note_that_is_replaced(&tokenizer) {
+                return Err(usage(format!(
+                    "this run has removed a note in '{0}', which this write could replace; fetch the record's person and then the record \
+                     again, and select it by its id, or if the write is safe, the user can add may_replace = [\"{0}\"] at the top of the rules of {1}",
+                    printable(field),
+                    self.rule_set()
+                )));
+            }
             if tokenizer.rules().have_free_text()
                 && !origin.unsafe_fields.is_replaceable
                 && origin.moves_record(&tokenizer)

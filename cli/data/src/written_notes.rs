@@ -40,9 +40,10 @@ impl RecordOwners {
         self.only.get(&in_original_case(stand_in)).copied()
     }
 
-    /// Returns the people of a `stand_in` that was shown for a few.
-    pub(crate) fn possible_owners(&self, stand_in: &str) -> Option<&[PersonToken]> {
-        self.possible.get(&in_original_case(stand_in)).map(Vec::as_slice)
+    /// Returns the people of a `stand_in` that was shown for one or a few.
+    pub(crate) fn possible_owners(&self, stand_in: &str) -> Vec<PersonToken> {
+        let several = self.possible.get(&in_original_case(stand_in)).into_iter().flatten();
+        several.copied().chain(self.get(stand_in)).collect()
     }
 }
 

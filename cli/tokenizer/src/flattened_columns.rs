@@ -108,7 +108,10 @@ fn has_position_after_patient(column: &str) -> bool {
 pub(crate) fn has_shared_date(column: &str, rule: &Rule, columns: &[String]) -> bool {
     let is_shared = |(end, _): (usize, &str)| {
         let (parent, prefix) = (column[..end].rsplit('.').next().unwrap_or_default(), &column[..=end]);
-        is_record_of_staff_or_institution(parent, columns.iter().filter_map(|other| other.strip_prefix(prefix)))
+        let fields = columns
+            .iter()
+            .filter_map(|other| other.strip_prefix(prefix).or(is_foreign_key(other).then_some(other)));
+        is_record_of_staff_or_institution(parent, fields)
     };
     rule.kind == Kind::Date(Shift::Earlier)
         && !rule.field.contains('.')

@@ -27,6 +27,7 @@ mod field_words;
 mod flattened_columns;
 mod free_text;
 mod groups;
+mod hidden_notes;
 mod implied_owners;
 mod incomplete_members;
 pub mod json;

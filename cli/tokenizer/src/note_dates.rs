@@ -261,32 +261,38 @@ fn is_part_of_word(text: &str, range: Range<usize>) -> bool {
         || after.strip_prefix('_').unwrap_or(after).starts_with(is_letter)
 }
 
-/// Returns whether a `date` with dots may be a version, to judge by the text `before` it. No list has the names of all
-/// programs, so one without leading zeros, such as `1.2.2019`, must not follow any word that does not announce a date.
+/// Returns whether a `date` with dots may be a version, to judge by its form or by the text `before` it.
 fn may_be_version(before: &str, date: &str) -> bool {
-    const VERSION_WORDS: &str = "build firmware patch release rev revision software update v ver version";
-    const GERMAN_WORDS_BEFORE_DAY: &str = "ab am bis datum dem den geb nach oder seit und vom von zum";
-    let without_signs = before.trim_end_matches([' ', ':', '.']);
-    let word = without_signs
+    const WORDS: &str = "app build driver firmware patch release rev revision software update v ver version";
+    let before = before.trim_end_matches([' ', ':', '.']);
+    let word = before
         .rsplit(|sign: char| !sign.is_alphabetic())
         .next()
         .unwrap_or_default();
-    let is_among = |words: &str| words.split(' ').any(|other| word.eq_ignore_ascii_case(other));
-    let is_unpadded =
-        date.len() < "DD.MM.YYYY".len() && !date.contains(|sign: char| sign == ' ' || sign.is_alphabetic());
-    date.contains('.')
-        && (is_among(VERSION_WORDS)
-            || is_unpadded && !word.is_empty() && !introduces_day(before) && !is_among(GERMAN_WORDS_BEFORE_DAY))
+    let parts = || date.split('.');
+    let is_like_version = parts().count() == 3 && parts().all(|part| part.parse::<u32>().is_ok());
+    let is_padded = parts().any(|part| part.starts_with('0'));
+    let begins_with_year = parts().next().is_some_and(|part| part.len() == "YYYY".len());
+    let follows_word = WORDS.split(' ').any(|other| word.eq_ignore_ascii_case(other));
+    is_like_version
+        && match begins_with_year {
+            true => follows_word || !is_padded && date.len() < "YYYY.MM.DD".len(),
+            false => follows_word && !is_padded,
+        }
 }
 
 /// Returns the length of the time with an offset that begins the text `after` a date. Summer time would reveal the shift.
+/// In `06:00 +1200 mL` and `08:00:00-10:30`, the last number is no offset.
 pub(crate) fn length_of_time_with_offset(after: &str) -> usize {
     static TIME: LazyLock<Regex> = LazyLock::new(|| {
-        crate::compile(
-            r"(?-u)^,? \d\d?:\d\d(?::\d\d ?[+-]| ?(?:GMT|UTC)[+-]|:\d\d ?(?:GMT|UTC)[+-]| ?\+)(?:0\d|1[0-4]):?[034][05]\b",
-        )
+        let (hours, minutes) = (r"(?:0\d|1[0-4])", "[034][05]");
+        let sign = r"(?::\d\d)? ?(?:GMT|UTC)[+-]|:\d\d(?: [+-]|\+)";
+        crate::compile(&format!(
+            r"(?-u)^,? \d\d?:\d\d(?:(?:{sign}){hours}:?|:\d\d-{hours}){minutes}\b"
+        ))
     });
-    TIME.find(after).map_or(0, |time| time.end())
+    let time = TIME.find(after).filter(|time| !starts_with_unit(&after[time.end()..]));
+    time.map_or(0, |time| time.end())
 }
 
 /// Returns whether the ISO date at `range` is one end of a period whose other end has no year, and so would not move.

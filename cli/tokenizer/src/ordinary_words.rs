@@ -152,7 +152,7 @@ pub(crate) fn is_placeholder(value: &str, is_name: bool) -> bool {
     let could_be_placeholder = || words(value).nth(1).is_some() || PLACEHOLDERS.contains(&value);
     ["(blank)", "(blob)", "(empty)", "(none)", "(unknown)", "[blob]", "[redacted]", "[removed]"].contains(&value)
         // PowerShell exports a list as `System.String[]`.
-        || value.ends_with("[]")
+        || value.ends_with("[]") && !value.contains(' ')
         || !is_name && (RELATIONSHIPS.contains(&value) || STATES.contains(&value))
         || words(value).all(is_placeholder_word) && could_be_placeholder()
         || !is_name && is_description(value)
@@ -294,10 +294,20 @@ pub(crate) fn has_word_of_name(name: &str) -> bool {
     // These are like an email address, `#REF!`, `Ko****` and `[binary data]`. A list of names has commas or quotation marks.
     let is_other_value = name.contains('@') && !name.contains(' ')
         || name.starts_with(['#', '=', '<', '$'])
-        || name.contains("**")
-        || name.starts_with(['[', '(']) && name.ends_with([']', ')']) && !name.contains([',', '"', '\''])
+        || is_masked(name)
+        || name
+            .strip_prefix(['[', '('])
+            .and_then(|rest| rest.strip_suffix([']', ')']))
+            .is_some_and(|inside| !inside.contains([',', '"', '\'', '[', '(']))
         || is_encoded(name);
     !is_other_value && (name == "na" || name.contains(is_unspaced) || !words(name).all(is_marker))
+}
+
+/// Returns whether asterisks stand for letters of `name`, unlike those of Markdown, which come in pairs around words.
+fn is_masked(name: &str) -> bool {
+    name.split_once("**").is_some_and(|(before, after)| {
+        before.ends_with(char::is_alphabetic) || !after.starts_with(char::is_alphabetic) || !after.contains("**")
+    })
 }
 
 /// Returns whether `text` is like a hash or a ciphertext, whose digits alternate with letters.

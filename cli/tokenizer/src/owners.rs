@@ -131,7 +131,8 @@ impl<'a> Planner<'a> {
             && !is_owned
             && implied_owner.is_none()
             && (self.keys.version() == KeyVersion::Two || self.keys.stores_people())
-            && let Some(name) = embedded_people.find(|name| is_other_record(name, self.rules, self.keys.version()))
+            && let Some((name, _)) =
+                embedded_people.find(|(name, _)| is_other_record(name, self.rules, self.keys.version()))
         {
             self.leave_out(NoticeKind::Unidentified, name);
             return None;

@@ -81,7 +81,12 @@ pub(crate) fn find_patterns(text: &str, version: KeyVersion, are_known: impl Fn(
         .filter(|email| !is_escape(email) && !is_shorthand(email.as_str()) && !has_token_as_user(email.as_str()));
     let emails = emails.take(REPLACEMENTS_MAX + 1);
     let mut findings: Vec<Finding> = emails
-        .map(|email| finding(without_opening(text, without_negation(text, email.range())), Kind::Id))
+        .map(|email| {
+            finding(
+                without_opening(text, without_negation(text, email.range(), version)),
+                Kind::Id,
+            )
+        })
         .collect();
     // East Asian keyboards type digits, hyphens and spaces in full width.
     let folded = (!text.is_ascii() && text.contains(|sign| matches!(sign, '０'..='９' | '－' | '\u{3000}')))
@@ -303,8 +308,7 @@ fn has_token_as_user(address: &str) -> bool {
 /// a domain, and an ordinary word in place of its ending.
 fn is_shorthand(address: &str) -> bool {
     static SHORTHAND: LazyLock<Regex> = LazyLock::new(|| {
-        let rate_or_time =
-            "(?i:[0-9]{1,4}(?:l|lpm|ml|cc|mg|am|pm|h)|q?hs|q?am|q?pm|night|noon|bedtime|breakfast|lunch|dinner|rest)";
+        let rate_or_time = "(?i:[0-9]{1,4}(?:l|lpm|ml|cc|mg|am|pm|h)|q?hs|q?am|q?pm|night|noon|bedtime|breakfast|lunch|dinner|supper|rest)";
         let (word, dose) = (
             "^[A-Za-z0-9%+-]+",
             r"(?:^[0-9]+|(?:^|[.-])(?:O2|[0-9]+[A-Za-z]{1,5})|^(?:[0-9]+[.-]|[A-Z][A-Z0-9]*-[0-9]+\.)[0-9]+)",
@@ -313,12 +317,20 @@ fn is_shorthand(address: &str) -> bool {
         crate::compile(&format!(r"(?-u)(?:{start})\.([A-Z][a-z]+|min|prn|po|daily)$"))
     });
     let ending = SHORTHAND.captures(address).and_then(|parts| parts.get(1));
-    address.contains("%@")
-        || ending.is_some_and(|ending| !["Com", "Org", "Net", "Edu", "Gov"].contains(&ending.as_str()))
+    let is_word = |ending: &str| {
+        !["com", "org", "net", "edu", "gov"]
+            .iter()
+            .any(|usual| usual.eq_ignore_ascii_case(ending))
+    };
+    let has_percentage = address
+        .split_once("%@")
+        .is_some_and(|(start, _)| start.ends_with(char::is_numeric));
+    has_percentage && address.rsplit('.').next().is_some_and(is_word)
+        || ending.is_some_and(|ending| is_word(ending.as_str()))
 }
 
 /// Returns the `range` of an email address without the next sentence's first word, as in `Seen@clinic.No chest pain`.
-fn without_negation(text: &str, range: Range<usize>) -> Range<usize> {
+fn without_negation(text: &str, range: Range<usize>, version: KeyVersion) -> Range<usize> {
     const WORDS: &str = "Denied Denies Neg Negative Never Nil No Non None Not Without";
     const PLACES_AND_TIMES: &str =
         "am bedside bedtime clinic gp home hospital hs night noon office pm rest school ward work";
@@ -326,10 +338,11 @@ fn without_negation(text: &str, range: Range<usize>) -> Range<usize> {
     // Norway's addresses end with `.no`.
     let is_negation = |start: &str, word: &str| {
         let domain = start.rsplit('@').next().unwrap_or(start);
-        is_among(WORDS, word) && (word != "no" && word != "NO" || is_among(PLACES_AND_TIMES, domain))
+        is_among(WORDS, word)
+            && (word != "no" && word != "NO" || version == KeyVersion::Two && is_among(PLACES_AND_TIMES, domain))
     };
     match text[range.clone()].rsplit_once('.') {
-        Some((start, word)) if is_negation(start, word) && text[range.end..].starts_with(' ') => {
+        Some((start, word)) if is_negation(start, word) && text[range.end..].starts_with([' ', ',']) => {
             range.start..range.start + start.len()
         }
         _ => range,

@@ -148,8 +148,8 @@ pub(crate) struct PersonFields<'v, 'r> {
     pub(crate) unreadable: Option<&'r Rule>,
     /// The rule of an `_id` that stands alone, although people have their ids in `id`.
     pub(crate) generated_key: Option<&'r Rule>,
-    /// The members such as `patient` or `customer`, in a record without a name or a birthday of its own.
-    pub(crate) embedded_people: Vec<&'v str>,
+    /// The members such as `patient` or `customer`, in a record that is no person's own, each with whether it has a name.
+    pub(crate) embedded_people: Vec<(&'v str, bool)>,
     pub(crate) has_id: bool,
     /// Whether the record has a field such as `medication_id`.
     pub(crate) has_id_of_thing: bool,
@@ -314,8 +314,17 @@ impl<'v, 'r> PersonFields<'v, 'r> {
                 false => fields.named_ids.push((id, rule)),
             }
         }
-        fields.own_ids.extend(counter.filter(|_| fields.own_ids.is_empty()));
-        fields.embedded_people.retain(|_| !has_own_name && !has_own_birthday);
+        match *fields.own_ids {
+            [] => fields.own_ids.extend(counter),
+            // Beside an empty `id`, the number may be the person's after all.
+            [(id, _), ..] if !is_person_id(id) => fields.listed_ids.extend(counter.map(|(id, _)| id)),
+            _ => {}
+        }
+        // A visit can have a plain name too.
+        let has_own_identity = has_own_birthday || has_own_name_part;
+        fields
+            .embedded_people
+            .retain(|(_, has_name)| !has_own_identity && (*has_name || !has_own_name));
         // Only its name shows that a record with such an id is from a copy.
         if has_name_token && version == KeyVersion::Two {
             let mut ids = fields.named_ids.iter().chain(&fields.own_ids);
@@ -571,18 +580,32 @@ pub(crate) fn is_counter(name: &str, value: &Value) -> bool {
 }
 
 /// Returns the name of a member that has the person whom its object is about or lacks one, or the `patient` of a column
-/// such as `patient.name`.
-fn embedded_person<'v>((name, _, value): Member<'v, '_>) -> Option<&'v str> {
-    let member = match value {
-        Value::Object(_) | Value::Null => name,
-        _ => name.split_once('.')?.0,
+/// such as `patient.name`. It comes with whether that person has a name there.
+fn embedded_person<'v>((name, _, value): Member<'v, '_>) -> Option<(&'v str, bool)> {
+    let (member, fields) = match value {
+        Value::Object(fields) => (name, &**fields),
+        Value::Array(items)
+            if let [Value::Object(fields)] = &**items
+                && !name.ends_with('s') =>
+        {
+            (name, &**fields)
+        }
+        Value::Null => (name, &[][..]),
+        _ => (name.split_once('.')?.0, &[][..]),
     };
-    let lacks_id = || !has_own_id(value) && member.len() <= NAME_BYTES_MAX;
+    let has_id = || fields.iter().any(|(name, id)| is_named_id(name) && *id != Value::Null);
     let is_person = || match embedded_subject(member) {
         Some((word, may_be_appendix)) => word != "mrn" && (!may_be_appendix || *value != Value::Null),
         None => is_role_of_subject(member) && !has_own_ids(member) && *value != Value::Null,
     };
-    (member.eq_ignore_ascii_case("patient") || lacks_id() && is_person()).then_some(member)
+    let is_patient = member.eq_ignore_ascii_case("patient") && !(value.is_array() && has_id());
+    let has_name = || {
+        !has_id()
+            && fields
+                .iter()
+                .any(|(name, _)| personal_kind([name, ""]) == Some(Kind::Name))
+    };
+    (is_patient || member.len() <= NAME_BYTES_MAX && is_person() && !has_id()).then(|| (member, has_name()))
 }
 
 /// Returns whether the `member` with that person shows that its object is a visit or the like. A person's own record can have

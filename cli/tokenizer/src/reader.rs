@@ -379,9 +379,9 @@ impl RecordReader {
         };
         // Headings are written alike, in any language.
         let has_one_style = || {
-            let is_small = |sign: char| sign.is_lowercase() || sign.is_ascii_digit();
-            let is_title = |text: &String| text.starts_with(char::is_uppercase) && text.chars().skip(1).all(is_small);
-            let is_plain = |text: &String| text.chars().all(|sign| is_small(sign) || sign == '_');
+            let is_title =
+                |text: &String| text.starts_with(char::is_uppercase) && text.chars().skip(1).all(char::is_lowercase);
+            let is_plain = |text: &String| text.chars().all(|sign| sign.is_lowercase() || sign == '_');
             self.expects_unknown_headers && row.cells.len() > 2 && (texts().all(is_title) || texts().all(is_plain))
         };
         let follows_empty_row = std::mem::take(&mut self.follows_empty_row);

@@ -230,6 +230,7 @@ impl<'a> StandInWriter<'a> {
                 (_, None, _) => None,
             });
         }
+        self.remember_notes(members, &rendered);
         Ok((!rendered.is_empty()).then_some(Value::Object(rendered)))
     }
 

@@ -14,6 +14,7 @@ use crate::echoes::{Echoes, OpenRequest, RestoredValue};
 use crate::envelopes::Failure;
 use crate::fhir::VERSION_ELEMENTS;
 use crate::field_words::field_words;
+use crate::hidden_notes::HiddenNotes;
 use crate::implied_owners::{Evidence, ImpliedOwner};
 use crate::incomplete_members::{IncompleteMembers, Loss};
 use crate::json::Value;
@@ -160,6 +161,7 @@ pub struct Tokenizer {
     pub(crate) shown_dates: ShownDates,
     pub(crate) common_days: CommonDays,
     pub(crate) incomplete_members: IncompleteMembers,
+    pub(crate) hidden_notes: HiddenNotes,
     /// The people whom the earlier texts of the current prompt have named.
     pub(crate) earlier_names: EarlierNames,
     pub(crate) shown_numbers: Recent<String, ()>,
@@ -199,6 +201,7 @@ impl Tokenizer {
             shown_dates: ShownDates::new(),
             common_days: CommonDays::default(),
             incomplete_members: IncompleteMembers::new(),
+            hidden_notes: HiddenNotes::new(),
             earlier_names: EarlierNames::default(),
             notices: Notices::new(serves_prompts),
             table: TablePlan::default(),

@@ -71,7 +71,17 @@ fn a_date_in_a_note_moves_in_any_usual_format_or_is_removed() {
             "Pain score 7\n[removed]; Stay:10-[removed]",
         ),
         ("", "4.3.2026 ng tube", "DAY ng tube"),
-        ("", "am 4.3.2026, OP 04.03.2026", "am DAY, OP DAY"),
+        (
+            "",
+            "OP 4.3.2026, patch 04.03.2026, from 2026.3.4",
+            "OP DAY, patch DAY, from [removed]",
+        ),
+        (
+            "",
+            "4.3.2026 06:00 +1200, 4.3.2026 08:00:00 -1000 mL",
+            "DAY 06:00 +1200, DAY 08:00:00 -1000 mL",
+        ),
+        ("", "4.3.2026 08:00:00-10:30", "DAY 08:00:00-10:30"),
         ("", "sent on 4 Mar 2026 10:00:00 +0100", "sent on DAY 09:00:00 +0000"),
         ("", "heparin dec 5 2000 units", "heparin dec 5 2000 units"),
         (

@@ -19,7 +19,12 @@ fn a_second_header_is_noticed_although_a_heading_has_a_digit() {
         let result = Run::new(FIELDS).stream(table.as_bytes(), None, 64);
         assert!(matches!(result, Err(Error::OtherHeader(3))), "{header}");
     }
-    for record in ["P2,Main Street,ID", "bray,Ismail10,ID", "P2,email,patient_id"] {
+    for record in [
+        "P2,Main Street,ID",
+        "bray,Ismail10,ID",
+        "P2,email,patient_id",
+        "user12,flu,active",
+    ] {
         let table = format!("id,name,code\nP1,Ann,B20\n{record}\n");
         assert_eq!(
             Run::new("id=person; name=name; code=keep").hide(&table).lines().count(),

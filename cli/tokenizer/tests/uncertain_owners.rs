@@ -163,7 +163,12 @@ fn records_without_an_id_of_their_own_do_not_outlive_an_erasure() {
 fn a_visit_whose_patient_has_no_id_is_not_taken_for_the_patient_with_its_own() {
     let mut run = Run::with_keys(rules("id=person; last_name=name; code=keep"), true, KeyVersion::Two);
     run.release("2");
-    for patient in [json!({"last_name": "Lee"}), json!({"$ref": "4"}), json!(null)] {
+    for patient in [
+        json!({"last_name": "Lee"}),
+        json!([{"last_name": "Lee"}]),
+        json!({"$ref": "4"}),
+        json!(null),
+    ] {
         assert_eq!(
             run.json(&json!([{"id": 2, "code": "B20", "patient": patient}])),
             json!([])
@@ -192,7 +197,7 @@ fn a_note_keeps_its_meaning_beside_a_version_or_an_at_sign() {
         ("seen@home.not eating", "_.not eating"),
         ("EF 55%@rest.no effusion", "EF 55%@rest.no effusion"),
         ("10u@breakfast.Stop metformin", "10u@breakfast.Stop metformin"),
-        ("ola@firma.no wrote", "_ wrote"),
+        ("ola@firma.no and jane100%@example.com wrote", "_ and _ wrote"),
     ] {
         let shown = run.json(&json!({"id": 7, "name": "Ann Lee", "note": note}));
         assert_eq!(blank(shown["note"].as_str().unwrap()), expected);
@@ -213,6 +218,12 @@ fn a_count_of_ids_is_nobodys_id() {
 #[test]
 fn a_record_under_max_needs_its_persons_key() {
     let mut run = Run::with_keys(rules("id=person; code=keep"), true, KeyVersion::Two);
+    for record in [
+        r#"{"count":{"id":2,"code":"B20"}}"#,
+        r#"{"$id":2,"id":null,"code":"B20"}"#,
+    ] {
+        assert!(!run.hide(record).contains("B20"), "{record}");
+    }
     let record = r#"{"max":{"id":2,"code":"B20"}}"#;
     assert!(!run.hide(record).contains("B20"));
     run.release("2");
@@ -267,7 +278,9 @@ fn a_mask_or_a_hash_in_place_of_a_name_does_not_let_notes_pass() {
         ("5d41402abc4b2a76b9719d911017c592", false),
         ("S293YWxza2kgQW5uYQ==", false),
         ("Abe604 Kowalski123", true),
-        ("Ann Kowalski (Lee)", true),
+        ("(Dr) Ann Kowalski (deceased)", true),
+        ("Ann Kowalski **VIP**", true),
+        ("Ann Kowalski []", true),
     ] {
         let shown =
             Run::new("id=person; name=name; note=text").json(&json!({"id": 8, "name": name, "note": "Kowalski came"}));

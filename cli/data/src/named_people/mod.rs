@@ -9,6 +9,7 @@ mod sql_calls;
 mod sql_columns;
 mod sql_conditions;
 mod sql_equalities;
+mod sql_groups;
 mod sql_joins;
 mod sql_keys;
 mod sql_parser;

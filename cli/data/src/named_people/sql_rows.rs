@@ -11,6 +11,7 @@ use symbolon_tokenizer::{Evidence, Rules, field_words};
 use super::evidence_for_owner;
 use super::pipeline_joins::{has_shell_join_without_key, is_join_without_key};
 use super::sql_columns::{ALL_COLUMNS, Column, Source, Trace, trace};
+use super::sql_groups::mixes_notes;
 use super::sql_joins::{joins_through_other_person, joins_without_key};
 use super::statements::{compile, may_have_statement, only_table};
 
@@ -204,31 +205,6 @@ fn joins_people_twice(sql: &str, rules: &Rules) -> bool {
             .map_or(0, |table| count + usize::from(rules.cover_people(table.as_str())));
         count > 1
     })
-}
-
-/// Returns whether `sql` puts the notes of several people beside one person field, as `lag(note)` and `max(note)` do unless
-/// the rows are grouped by person.
-fn mixes_notes(sql: &str, columns: &[Column], rules: &Rules) -> bool {
-    static CALL: LazyLock<Regex> = LazyLock::new(|| {
-        compile(r"(?i-u)\b(?:lag|lead|max|min|\w+_value|\w*agg|group_concat)\s*\(\s*(?:distinct\s+)?(?:\w+\.)?(\w+)")
-    });
-    static GROUP: LazyLock<Regex> =
-        LazyLock::new(|| compile(r"(?i-u)\b(?:group|partition)\s+by\s+((?:[\w.]+\s*,\s*)*[\w.]+)"));
-    let groups_by_person = || {
-        let mut keys = GROUP
-            .captures_iter(sql)
-            .flat_map(|parts| parts.extract::<1>().1[0].split(','));
-        keys.any(|key| match key.trim().parse::<usize>() {
-            Ok(number) => columns
-                .iter()
-                .zip(1..)
-                .any(|(column, own)| own == number && rules.name_person(&column.name)),
-            Err(_) => rules.name_person(key.trim().rsplit('.').next().unwrap_or_default()),
-        })
-    };
-    columns.iter().any(|column| rules.name_person(&column.name))
-        && CALL.captures_iter(sql).any(|parts| rules.have_note_in(&parts[1]))
-        && !groups_by_person()
 }
 
 fn tables_of(columns: &[Column]) -> BTreeSet<&str> {
@@ -425,6 +401,17 @@ mod tests {
         for (column, ending, expected) in [
             ("lag(note) over (order by day)", "", true),
             ("group_concat(note)", "", true),
+            ("json_group_array(trim(\"note\"))", "group by ward", true),
+            (
+                "lag(note) over (order by day), count(*) over (partition by patient_id)",
+                "",
+                true,
+            ),
+            ("lag(note) over (order by day)", "group by id", true),
+            ("max(note)", "where patient_id = 1 or ward = 2", true),
+            ("max(note)", "where patient_id = 1 and ward = 2", false),
+            ("max(note)", "group by substr(day, 1, 4), \"patient_id\"", false),
+            ("lag(note) over w", "window w as (partition by patient_id)", false),
             ("(select w.note from visits w limit 1)", "", true),
             ("lag(note) over (partition by patient_id order by day)", "", false),
             ("group_concat(v.note)", "group by v.patient_id", false),

@@ -14,7 +14,7 @@ use symbolon_tokenizer::{
     with_usual_prefixes,
 };
 
-use self::owner_changes::{OwnerChanges, may_move_record};
+use self::owner_changes::{Action, OwnerChanges};
 use crate::disguised_stand_ins::{decoded_bytes, has_divided_number};
 use crate::fhir_patches::{has_inline_resource, is_reading_operation, patched_resources, replaces_shown_resource};
 use crate::named_people::{
@@ -83,6 +83,8 @@ pub(crate) struct UnsafeFields {
     pub(crate) may_update: bool,
     /// A list or an object that the request replaces, although it was not shown whole.
     pub(crate) incomplete_member: Option<String>,
+    /// A note that the request replaces, although the run has removed one of that name.
+    pub(crate) replaced_note: Option<String>,
     /// A field with hidden values that the request copies to another one.
     pub(crate) copied_field: Option<String>,
     pub(crate) notes: WrittenNotes,
@@ -127,8 +129,8 @@ pub(crate) struct FieldChecker<'a> {
     is_search: bool,
     /// Whether its path suggests that, and neither its method nor a statement contradicts it.
     may_be_search: bool,
-    /// Whether its path has an action such as `transfer`.
-    may_move_record: bool,
+    /// What its path does with a record.
+    action: Action,
     found: &'a mut UnsafeFields,
 }
 
@@ -157,7 +159,7 @@ impl<'a> FieldChecker<'a> {
             has_checked_all_names: false,
             is_search: false,
             may_be_search: false,
-            may_move_record: false,
+            action: Action::None,
             found,
         }
     }
@@ -197,7 +199,7 @@ impl<'a> FieldChecker<'a> {
             Value::Object(members) if !matches!(&**members, [(name, _)] if name == "value") => "",
             _ => field_in_path(path),
         };
-        (self.is_search, self.may_move_record) = (is_search(path), may_move_record(path));
+        (self.is_search, self.action) = (is_search(path), Action::of_path(path));
         self.may_be_search = (only_finds_records(path) || !self.found.may_update && is_searching_call(path, &document))
             && !self.found.is_certain_write
             && !has_write_statement(&document);
@@ -283,6 +285,7 @@ impl<'a> FieldChecker<'a> {
                     self.note_text(field, text.as_str(), is_paired);
                     if is_paired {
                         self.note_owner(field, text.as_str());
+                        self.note_replaced_note(field);
                     }
                     if is_paired && !self.is_in_read && !self.may_be_search {
                         let place = DatePlace {
@@ -378,6 +381,7 @@ impl<'a> FieldChecker<'a> {
                             for target in &targets {
                                 self.note_value(target, text.as_str());
                                 self.note_owner(target, text.as_str());
+                                self.note_replaced_note(target);
                                 self.check_kept(target, text.as_str());
                             }
                         }
@@ -560,6 +564,7 @@ impl<'a> FieldChecker<'a> {
         let (stored, has_values) = (stored_values(text, self.tokenizer.rules()), !self.restored.is_empty());
         self.note_stored_values(stored.as_deref().unwrap_or_default());
         self.check_copied_columns(stored.as_deref().unwrap_or_default());
+        self.check_replaced_columns(stored.as_deref().unwrap_or_default());
         self.note_owners_in_sql(stored.as_deref().unwrap_or_default());
         self.found.has_whole_record |= is_replacing_statement(text);
         for value in stored.iter().flatten().filter(|_| has_values) {

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use symbolon_tokenizer::field_names::{
-    is_shared_by_people, is_word_for_patient, is_word_for_relative, refers_to_relative,
+    is_shared_by_people, is_word_for_patient, is_word_for_relative, precedes_person, refers_to_relative,
 };
 use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{PersonToken, Rules, field_words, is_second_id};
@@ -12,6 +12,48 @@ use symbolon_tokenizer::{PersonToken, Rules, field_words, is_second_id};
 use super::FieldChecker;
 use crate::named_people::{Reach, StoredValue, has_things};
 use crate::replaced_members::has_id;
+
+/// What the end of a request's path does with a record.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Action {
+    None,
+    /// Anything with one visit or the like, as `/visits/7/close` does.
+    Unknown,
+    /// It moves or copies it, as `/visits/7/transfer` and `/patients/7/relationships/visits` do.
+    Move,
+}
+
+impl Action {
+    pub(super) fn of_path(path: &str) -> Self {
+        const VERBS: [&str; 9] = [
+            "assign",
+            "clone",
+            "copy",
+            "duplicate",
+            "merge",
+            "move",
+            "reassign",
+            "relink",
+            "transfer",
+        ];
+        let segments: Vec<&str> = path.trim_end_matches('/').rsplit(['/', ':']).take(3).collect();
+        let is_move = |action: &str| match &*field_words(action) {
+            [verb, nouns @ ..] => {
+                VERBS.contains(&&**verb)
+                    && nouns
+                        .last()
+                        .is_none_or(|noun| has_things(noun) || is_word_for_patient(noun))
+            }
+            [] => false,
+        };
+        match *segments {
+            [_, "relationships", _] => Self::Move,
+            [action, ..] if is_move(action) => Self::Move,
+            [_, key, name] if has_id(key) && has_things(name) && !is_shared_by_people(name) => Self::Unknown,
+            _ => Self::None,
+        }
+    }
+}
 
 /// What a request says about the people of the records that it changes.
 #[derive(Default)]
@@ -33,9 +75,8 @@ impl OwnerChanges {
         self.has_other_owner || self.sets_owner && people.len() > 1
     }
 
-    /// Returns whether a record gets a person who is not among its `possible_owners`.
-    pub(crate) fn have_owner_outside(&self, possible_owners: &[PersonToken]) -> bool {
-        self.new_owners.iter().any(|owner| !possible_owners.contains(owner))
+    pub(crate) fn new_owners(&self) -> impl Iterator<Item = PersonToken> {
+        self.new_owners.iter().copied()
     }
 }
 
@@ -45,6 +86,7 @@ impl FieldChecker<'_> {
         if !self.may_change_owner() || self.is_in_bulk {
             return;
         }
+        let is_change = self.found.may_update || self.action == Action::Move;
         let rules = self.tokenizer.rules();
         let is_patient = |name: &str| is_word_for_patient(name) && rules.cover_people(name);
         let is_reference = rules.is_own_key(field) && self.path.iter().any(|name| is_patient(name));
@@ -54,14 +96,19 @@ impl FieldChecker<'_> {
         let is_id = !text.is_empty() && text.chars().all(is_in_id);
         let has_owner = is_owner_field(field, rules) || is_patient(field) && !is_second_id(field) || is_reference;
         // APIs have many ways to set a relation, as with `Patient/…` or in an object with a `type` and an `id`.
+        // Under a name such as `referred_by`, a person is not the record's.
+        let may_be_owner = self.action == Action::Move
+            || text.to_ascii_lowercase().contains("patient")
+            || self.path.iter().map(String::as_str).chain([field]).any(may_have_owner);
         let may_be_relation = !text.contains([' ', ','])
-            && (!rules.have_rule_for(field) || has_owner || rules.is_own_key(field) || field == "reference");
+            && (has_owner
+                || may_be_owner && (!rules.have_rule_for(field) || rules.is_own_key(field) || field == "reference"));
         let mut words = text.split(|sign| !is_in_id(sign)).filter(|_| may_be_relation);
         let stated_id = (is_id && has_owner).then_some(text);
         if let Some(id) = stated_id.or_else(|| words.find(|word| self.notes.stands_for_person(word))) {
             let (person, is_relative) = (self.notes.person_with_id(id), self.is_in_relative());
             let changes = &mut self.found.owner_changes;
-            changes.sets_owner |= !is_relative;
+            changes.sets_owner |= !is_relative && is_change;
             match is_relative {
                 true => changes.relatives.insert(person),
                 false => changes.new_owners.insert(person),
@@ -71,8 +118,11 @@ impl FieldChecker<'_> {
         let has_visits = |name: &String| {
             has_things(name) && !is_shared_by_people(name.trim_end_matches("_ids").trim_end_matches("_id"))
         };
-        self.found.owner_changes.sets_owner |=
-            is_id && self.notes.was_shown_for_one_person(text) && self.path.iter().any(has_visits);
+        let is_in_relation = self.path.iter().any(has_visits) || self.action == Action::Move && rules.is_own_key(field);
+        let mut keys = text
+            .split(|sign| !is_in_id(sign))
+            .filter(|_| is_change && is_in_relation && !text.contains(' '));
+        self.found.owner_changes.sets_owner |= keys.any(|key| self.notes.was_shown_for_one_person(key));
     }
 
     /// Checks the `members` of an object in a list, which have both the key of a record and its person.
@@ -114,8 +164,11 @@ impl FieldChecker<'_> {
     }
 
     fn may_change_owner(&self) -> bool {
-        (self.found.may_update || self.may_move_record)
-            && !(self.is_in_read || self.is_in_condition || self.may_be_search)
+        (self.found.may_update || self.action != Action::None) && self.is_in_stored_value()
+    }
+
+    pub(super) fn is_in_stored_value(&self) -> bool {
+        !(self.is_in_read || self.is_in_condition || self.may_be_search)
     }
 
     fn is_in_relative(&self) -> bool {
@@ -125,34 +178,27 @@ impl FieldChecker<'_> {
     }
 }
 
-/// Returns whether a POST to `path` may move or copy a record, as one to `/visits/7/transfer` or `/visits/reassign` does.
-pub(super) fn may_move_record(path: &str) -> bool {
-    const VERBS: [&str; 10] = [
-        "assign",
-        "change",
-        "clone",
-        "copy",
-        "duplicate",
-        "merge",
-        "move",
-        "reassign",
-        "relink",
-        "transfer",
-    ];
-    let mut segments = path.trim_end_matches('/').rsplit(['/', ':']);
-    let action = segments.next().unwrap_or_default();
-    let follows_record = segments.next().is_some_and(has_id)
-        && segments
-            .next()
-            .is_some_and(|name| has_things(name) && !is_shared_by_people(name));
-    // A plural is the name of the records that the request creates.
-    follows_record && !has_things(action) && !action.ends_with('s')
-        || field_words(action).iter().any(|word| VERBS.contains(&&**word))
-}
-
 /// Returns whether a field is like `patient_id`. A record number does not count, because correcting it moves nothing.
 fn is_owner_field(field: &str, rules: &Rules) -> bool {
     rules.name_person(field)
         && !rules.is_own_key(field)
         && (!is_second_id(field) || rules.is_only_person_field(field) && !rules.name_person("id"))
+}
+
+/// Returns whether a member of this `name` can say whose its record is.
+fn may_have_owner(name: &str) -> bool {
+    let is_role = |word: &String| {
+        [
+            "beneficiary",
+            "for",
+            "owner",
+            "participant",
+            "relationships",
+            "resident",
+        ]
+        .contains(&&**word)
+    };
+    field_words(name)
+        .iter()
+        .any(|word| precedes_person(word) || is_role(word))
 }

@@ -3,9 +3,10 @@
 use symbolon_tokenizer::json::Value;
 
 use super::FieldChecker;
+use crate::named_people::StoredValue;
 use crate::replaced_members::{
-    find_incomplete, find_incomplete_object, has_record, is_adding_name, is_revision, is_shown_resource,
-    is_unlisted_put, is_update, repeats_incomplete_record, replaces_without_address,
+    find_incomplete, find_incomplete_object, has_hidden_value, has_record, is_adding_name, is_revision,
+    is_shown_resource, is_unlisted_put, is_update, repeats_incomplete_record, replaces_without_address,
 };
 use crate::written_paths::field_in_path;
 
@@ -32,5 +33,39 @@ impl FieldChecker<'_> {
         {
             self.found.incomplete_member = Some(name.to_owned());
         }
+    }
+
+    /// Notes that an update gives `field` a new text, if such a field has had a hidden note.
+    pub(super) fn note_replaced_note(&mut self, field: &str) {
+        let is_added = |name: &String| ["add", "append", "create", "createMany", "insert", "push"].contains(&&**name);
+        if self.found.may_update
+            && self.is_in_stored_value()
+            && self.is_hidden_note(field)
+            && !self.path.iter().any(is_added)
+        {
+            self.found.replaced_note.get_or_insert_with(|| field.to_owned());
+        }
+    }
+
+    /// Notes the `values` of an SQL statement that replace a hidden note, or clear another hidden value.
+    pub(super) fn check_replaced_columns(&mut self, values: &[StoredValue]) {
+        for value in values
+            .iter()
+            .filter(|value| value.is_update && value.sources.is_empty())
+        {
+            let Some(column) = value.column.as_deref() else {
+                continue;
+            };
+            let is_cleared = value.literals == ["NULL"] || value.literals == [""];
+            if self.is_hidden_note(column) {
+                self.found.replaced_note.get_or_insert_with(|| column.to_owned());
+            } else if is_cleared && has_hidden_value(column, self.tokenizer) {
+                self.found.incomplete_member.get_or_insert_with(|| column.to_owned());
+            }
+        }
+    }
+
+    fn is_hidden_note(&self, field: &str) -> bool {
+        has_hidden_value(field, self.tokenizer) && self.tokenizer.rules().have_note_in(field)
     }
 }

@@ -7,10 +7,11 @@ use std::sync::Arc;
 
 use super::{Rule, Rules, normalize};
 use crate::csv::Columns;
-use crate::field_names::{is_foreign_key, is_kept_by_accident};
-use crate::json::Value;
+use crate::field_names::{is_foreign_key, is_kept_by_accident, stem_of};
+use crate::json::{Value, is_number};
 use crate::keys::KeyVersion;
-use crate::person_fields::{is_counter, is_named_id};
+use crate::person_fields::{is_counter, is_named_id, single_id};
+use crate::person_ids::is_person_id;
 use crate::place::Place;
 
 /// The members whose fields have a figure about many records, as Prisma's `_count.id` does. A plain `max` or `min`
@@ -53,13 +54,17 @@ impl Rules {
     ) {
         let fields = members.iter().filter(|(name, value)| !is_counter(name, value));
         let exact_names = LazyCell::new(|| fields.map(|(name, _)| name.trim()).collect::<HashSet<_>>());
-        let has_own_id = LazyCell::new(|| members.iter().any(|(name, _)| name.eq_ignore_ascii_case("id")));
+        let has_own_id = LazyCell::new(|| {
+            let mut ids = members.iter().filter(|(name, _)| name.eq_ignore_ascii_case("id"));
+            ids.any(|(_, id)| single_id(id).is_some_and(is_person_id))
+        });
+        let has_figures = LazyCell::new(|| !place.is_item && is_aggregate(place.name, members));
         for ((name, value), rule) in members.iter().zip(rules) {
             rule.take_if(|rule| match place.person.map(|_| place.name) {
-                _ if rule.names_person() && !place.is_item && is_aggregate(place.name) => true,
+                _ if rule.names_person() && version == KeyVersion::Two && *has_figures => true,
                 _ if is_counter(name, value) => version == KeyVersion::Two && rule.names_person() && *has_own_id,
                 // An insurance with an id of its own is a plan, whose code is not the person's.
-                Some(parent) if name == "code" && is_kept_by_accident(&format!("{parent}.code"), rule) => {
+                Some(parent) if name == "code" && is_kept_by_accident(&format!("{}.code", stem_of(parent)), rule) => {
                     !members.iter().any(|(name, _)| is_named_id(name))
                 }
                 _ if *name == rule.field => false,
@@ -83,6 +88,11 @@ impl Rules {
     }
 }
 
-fn is_aggregate(name: &str) -> bool {
-    AGGREGATES.iter().any(|other| other.eq_ignore_ascii_case(name))
+/// Returns whether the object `name` is such a member, and has only numbers among its `members`.
+fn is_aggregate(name: &str, members: &[(String, Value)]) -> bool {
+    let is_figure = |(_, value): &(String, Value)| match value {
+        Value::Scalar(figure) => is_number(figure.as_str()),
+        value => *value == Value::Null,
+    };
+    AGGREGATES.iter().any(|other| other.eq_ignore_ascii_case(name)) && members.iter().all(is_figure)
 }
