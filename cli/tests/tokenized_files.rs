@@ -557,3 +557,29 @@ async fn a_day_that_most_people_share_is_reported_once_they_are_many() {
         assert_eq!(shown.contains("'copied=remove'"), is_reported, "{shown}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_erasure_destroys_the_names_under_a_labelled_id_and_names_that_of_another_authority() {
+    let world = World::with_rule_set("--store").await;
+    let table = "id,name,dob\n41,Ann Lee,1980-05-15\nMRN 41,Ann Lee,1980-05-15\n41^^^OTHER,Bob Ray,1970-02-03\n";
+    fs::write(world.path("ids.csv"), table).unwrap();
+    world.expect_exit(0, "symbolon --identity bot data hide research ids.csv > copy.csv");
+    world.expect_output(0, "symbolon data erase research 41 --yes", "TKN-");
+    let revealed = world
+        .line("symbolon data reveal research copy.csv")
+        .output()
+        .unwrap()
+        .stdout;
+    let revealed = String::from_utf8(revealed).unwrap();
+    assert!(
+        !revealed.contains("Ann Lee") && revealed.contains("Bob Ray"),
+        "{revealed}"
+    );
+
+    fs::write(world.path("visits.csv"), "id,nhs_number,code\n1,9434765870,I10\n").unwrap();
+    world.expect_output(
+        2,
+        "symbolon data add research visits.csv --replace --yes",
+        "'id' and 'nhs_number'",
+    );
+}

@@ -26,15 +26,17 @@ const UNAMBIGUOUS_FORMATS: [&str; 9] = [
 ];
 
 /// The dates that systems use for "unknown" or "never", although they could be real: the beginnings and the ends of the
-/// time types of Unix, SQL Server, OpenVMS and others.
-const DOUBTFUL_DATES: [(i32, u8, u8); 8] = [
+/// time types of Unix, SQL Server, OpenVMS, Cerner and others.
+const DOUBTFUL_DATES: [(i32, u8, u8); 10] = [
     (1858, 11, 17),
     (1901, 1, 1),
     (1901, 12, 13),
+    (1904, 1, 1),
     (1969, 12, 31),
     (1970, 1, 1),
     (2038, 1, 19),
     (2079, 6, 6),
+    (2101, 1, 1),
     (2155, 12, 31),
 ];
 
@@ -95,6 +97,10 @@ impl Shift {
         };
         let moved = match Placeholder::of(date, has_century) {
             _ if (self, version) == (Self::Birthday, KeyVersion::One) => other_day_of_year(date, person),
+            // This is the day 0 of SAS, but also the birthday of many people whose exact one is unknown.
+            Placeholder::No if self == Self::Earlier && date.to_ordinal_date() == (1960, 1) => {
+                return Err(NoticeKind::Placeholder);
+            }
             Placeholder::No => earlier(date, person),
             Placeholder::Yes => return Ok(None),
             Placeholder::Perhaps => return Err(NoticeKind::Placeholder),

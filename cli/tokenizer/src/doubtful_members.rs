@@ -158,7 +158,6 @@ impl Planner<'_> {
         (self.keys.version() == KeyVersion::Two
             && fields.has_only_plain_id()
             && !(fields.has_personal_name || fields.has_birthday)
-            && (!fields.has_name || is_other_person(place.name))
             && (fields.has_kept_value || members.iter().any(|(name, _)| self.rules.have_note_in(name)))
             && is_person_id(id)
             && !is_role_at_work(place.name)

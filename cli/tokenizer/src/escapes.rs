@@ -11,6 +11,8 @@ const LAYERS_MAX: usize = 4;
 const ENTITY_BYTES_MAX: usize = 12;
 /// The spaces and the dashes that editors put between the groups of a number.
 const NON_BREAKING: [char; 4] = ['\u{a0}', '\u{202f}', '\u{2011}', '\u{2013}'];
+/// What the first byte of a Latin letter becomes if UTF-8 is read as Windows-1252.
+const MISREAD_LEADS: [char; 3] = ['Ã', 'Ä', 'Å'];
 
 /// The tags with which search engines mark a match, even inside a word.
 pub(crate) const HIGHLIGHTS: [&str; 6] = [
@@ -82,7 +84,7 @@ impl UnescapedText {
                 .match_indices('=')
                 .any(|(start, _)| has_mail_escape(original, start))
             || has_any(&['_']) && original.contains("ais-highlight__")
-            || !original.is_ascii() && has_any(&NON_BREAKING);
+            || !original.is_ascii() && (has_any(&NON_BREAKING) || has_any(&MISREAD_LEADS));
         if !may_have_escape {
             return None;
         }
@@ -109,6 +111,7 @@ impl UnescapedText {
                 '%' => take_encoded_bytes(rest, |text| text.strip_prefix('%')),
                 '&' => take_entity(rest),
                 '=' => take_mail_letter(rest),
+                sign if MISREAD_LEADS.contains(&sign) => take_misread_letter(rest),
                 _ => None,
             };
             let (sign, after) = escape.unwrap_or((first, &rest[first.len_utf8()..]));
@@ -138,6 +141,13 @@ fn skip_highlight<'a>(before: &str, text: &'a str) -> Option<&'a str> {
         let after = text.strip_prefix("**").or_else(skip_tag)?;
         (before.ends_with(char::is_alphabetic) && after.starts_with(char::is_lowercase)).then_some(after)
     })
+}
+
+/// Decodes the `Ã¼` at the start of `text`, which has become of a `ü`.
+fn take_misread_letter(text: &str) -> Option<(char, &str)> {
+    let (pair, rest) = text.split_at(text.chars().take(2).map(char::len_utf8).sum());
+    let (bytes, ..) = encoding_rs::WINDOWS_1252.encode(pair);
+    Some((str::from_utf8(&bytes).ok()?.chars().next()?, rest))
 }
 
 /// Skips the code with which a terminal changes the colour, or clears the rest of the line.

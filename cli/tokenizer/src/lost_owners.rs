@@ -3,9 +3,10 @@
 
 use crate::document::{MemberName, Part};
 use crate::envelopes::{is_field_of_outcome, is_group_of_people, is_wrapper};
-use crate::field_names::embedded_subject;
+use crate::field_names::{embedded_subject, is_subject_of_record};
 use crate::field_words::ends_with_word;
 use crate::implied_owners::Evidence;
+use crate::name_owners::is_role_at_work;
 use crate::stand_ins::StandInWriter;
 
 impl StandInWriter<'_> {
@@ -50,6 +51,30 @@ impl StandInWriter<'_> {
             |part: &Part| !part.has_records() && part.has_field_outside(&|_| true, false, &is_unowned);
         (has_lost_subject || members.iter().all(may_have_owner) && self.lose_their_people(members))
             && members.iter().any(|(_, part)| has_unowned_value(part))
+    }
+
+    /// Returns whether one of a list's `items` is a withheld record, or is the only one with a person, as the section of a
+    /// document can be.
+    pub(crate) fn lack_their_person(&self, items: &[Part]) -> bool {
+        let mut holders = items.iter().filter(|item| item.has_records());
+        items
+            .iter()
+            .any(|item| matches!(item, Part::Record(..)) && item.is_withheld(self.people))
+            || holders
+                .next()
+                .is_some_and(|only| holders.next().is_none() && only.is_withheld(self.people))
+    }
+
+    /// Returns whether `members` lose their `patient`, and the others are like its `author`.
+    pub(crate) fn have_only_staff_left(&self, members: &[(MemberName, Part)]) -> bool {
+        let is_lost = |(name, part): &(MemberName, Part)| {
+            name.printable().is_some_and(is_subject_of_record) && part.is_withheld(self.people)
+        };
+        self.lacks_key
+            && members.iter().any(is_lost)
+            && members
+                .iter()
+                .all(|member| is_lost(member) || member.0.printable().is_some_and(is_role_at_work))
     }
 
     /// Returns whether `members` have records, all of which are in lists that lose them.

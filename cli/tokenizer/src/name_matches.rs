@@ -9,6 +9,8 @@ use regex::Regex;
 
 use unicode_normalization::char::is_combining_mark;
 
+use unicode_normalization::UnicodeNormalization as _;
+
 use crate::REPLACEMENTS_MAX;
 use crate::csv::SEPARATORS;
 use crate::dates::is_date;
@@ -163,6 +165,32 @@ pub(crate) fn is_single_character(name: &str) -> bool {
 
 fn is_ideograph_or_syllable(sign: char) -> bool {
     sign >= '\u{3400}' && is_unspaced(sign)
+}
+
+/// Returns a Chinese, Japanese or Korean `name` that has no space, with one after its surname. That has one character in a
+/// Chinese or Korean name of three, and more often two in a Japanese one, which the kana in its `text` show.
+pub(crate) fn divided_forms(name: &str, text: &str) -> Vec<String> {
+    let name: String = Some(name)
+        .filter(|name| !name.is_ascii())
+        .unwrap_or_default()
+        .nfc()
+        .collect();
+    let is_kana = |sign: char| ('ぁ'..='ヿ').contains(&sign);
+    let is_whole_name = name.starts_with(|sign| !is_kana(sign))
+        && name.chars().all(|sign| is_ideograph_or_syllable(sign) || is_kana(sign));
+    let surname_lengths: &[usize] = match name.chars().count() {
+        _ if !is_whole_name => &[],
+        3 if text.contains(is_kana) => &[1, 2],
+        3 => &[1],
+        4 => &[2],
+        5 | 6 => &[2, 3],
+        _ => &[],
+    };
+    let gaps = surname_lengths
+        .iter()
+        .filter_map(|length| name.char_indices().nth(*length));
+    gaps.map(|(gap, _)| fold(&format!("{} {}", &name[..gap], &name[gap..])))
+        .collect()
 }
 
 /// Finds the parts of `name` that have one such character. Inside a longer word, that is ordinary text, unless one of the

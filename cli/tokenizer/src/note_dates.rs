@@ -21,9 +21,16 @@ const YEARS: Range<i32> = 1960..2060;
 const MONTH: &str = "(?:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]{0,6}";
 /// What stands between the two ends of a period, or between the days of a list.
 const CONNECTIVE: &str = " ?(?:[-–—/&]|to|and|or|through|thru|until|till|bis) ?(?:the )?";
-/// The words after which a number is a day, apart from those like "admitted".
+/// The words after which a number is a day, apart from verbs.
 const WORDS_BEFORE_DAY: &str = "after and appointment before between born by date due from of on or seen since the through till to until \
                                 visit mon tue wed thu fri sat sun";
+
+/// The verbs that a date follows. After others, such as "scored" and "weighed", the number may be a result.
+const EVENT_VERBS: &str = "administered admitted arrived assessed attended booked called cancelled checked collected commenced completed \
+                           confirmed created dated delivered diagnosed died discharged discontinued evaluated examined expired \
+                           hospitalised hospitalized implanted initiated inserted issued obtained operated ordered performed planned \
+                           prescribed presented received recorded referred removed reported resolved returned reviewed scheduled \
+                           screened signed started stopped tested transferred treated updated vaccinated visited";
 
 /// A date in a note.
 pub(crate) struct NoteDate {
@@ -119,12 +126,18 @@ pub(crate) fn find_note_dates(text: &str, rules: &Rules, count_max: usize) -> Ve
         let after = text.get(date.range.end..next_start).unwrap_or_default();
         previous_end = date.range.end;
         let continues_list = ["", ",", "and", ", and"].contains(&before.trim());
-        follows_result = date.month_start.is_some()
-            && if continues_list {
-                follows_result
-            } else {
-                !introduces_day(before)
-            };
+        // In "1. March 2019 stroke", the number may be that of an item.
+        let has_point = |month_start: usize| text[date.range.start..month_start].contains('.');
+        let line_start = last_bytes(&text[..date.range.start]).trim_end_matches(' ');
+        let may_be_item =
+            date.month_start.is_some_and(has_point) && (line_start.is_empty() || line_start.ends_with('\n'));
+        follows_result = may_be_item
+            || date.month_start.is_some()
+                && if continues_list {
+                    follows_result
+                } else {
+                    !introduces_day(before)
+                };
         if ends_with_first_day(before)
             || begins_with_last_day(after)
             || is_part_of_word(text, date.range.clone())
@@ -363,7 +376,9 @@ fn introduces_day(before: &str) -> bool {
     let is_listed = WORDS_BEFORE_DAY.split(' ').any(|other| other == word);
     before.ends_with(['.', ',', ';', '(', '[', '\n'])
         || is_listed
-        || word.len() > "bed".len() && word.ends_with("ed")
+        || EVENT_VERBS
+            .split(' ')
+            .any(|verb| word.strip_prefix("re").unwrap_or(&word) == verb || word == verb)
         || word.len() > "day".len() && word.ends_with("day")
 }
 

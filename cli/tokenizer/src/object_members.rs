@@ -33,6 +33,7 @@ use crate::owners::Owners;
 use crate::person_fields::{PersonFields, is_own_key};
 use crate::person_ids::{is_generated_key, is_person_id};
 use crate::place::Place;
+use crate::rules::namesakes::is_aggregate;
 use crate::rules::{Kind, Rule};
 use crate::value_classes::ValueClass;
 
@@ -102,7 +103,8 @@ impl<'a> Planner<'a> {
             false => self.find_nested_subject(&members, is_wrapped_person || has_subjects(place.name)),
         };
         let first_field = self.fields.len();
-        let with_rules = members.iter().zip(&rules);
+        let has_figures = is_aggregate(place, &members, self.keys.version());
+        let with_rules = members.iter().zip(&rules).filter(|_| !has_figures);
         let with_rules = with_rules.map(|((name, value), (rule, _))| (&**name, *rule, value));
         let person_fields =
             PersonFields::collect(with_rules, self.keys.version()).with_preferred_key(self.rules, self.keys.version());

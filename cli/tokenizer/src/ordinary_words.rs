@@ -286,10 +286,10 @@ pub(crate) fn may_be_negation(text: &str, range: Range<usize>) -> bool {
 
 /// Returns whether a folded `name` has more than initials, titles and numbers, and than what programs make of two missing parts, as in `NA NA`.
 pub(crate) fn has_word_of_name(name: &str) -> bool {
+    const MARKERS: &str = "array empty encrypted error false hidden masked missing na nan nat nil none nothing null object private \
+                           protected restricted suppressed true undefined";
     let is_marker = |word: &str| {
-        ["na", "nan", "none", "null", "undefined", "true", "false"].contains(&word)
-            || TITLES.contains(&word)
-            || !word.contains(char::is_alphabetic)
+        MARKERS.split(' ').any(|marker| marker == word) || TITLES.contains(&word) || !word.contains(char::is_alphabetic)
     };
     // These are like an email address, `#REF!`, `Ko****` and `[binary data]`. A list of names has commas or quotation marks.
     let is_other_value = name.contains('@') && !name.contains(' ')

@@ -21,7 +21,7 @@ use crate::keys::KeyVersion;
 use crate::name_owners::{has_other_owner, is_role_at_work};
 use crate::notices::NoticeKind;
 use crate::person_fields::{PersonFields, is_named_id, is_other_record, single_id};
-use crate::person_ids::{has_thousands, id_in_link, ids_in_cell, is_person_id};
+use crate::person_ids::{has_thousands, id_in_link, ids_in_cell, ids_without_qualifiers, is_person_id};
 use crate::place::Place;
 use crate::planner::{Planner, type_name};
 use crate::record_forms::{FormVerdict, field_names, has_grouped_identity};
@@ -469,6 +469,14 @@ impl<'a> Planner<'a> {
                 true => self.shared_records.extend(pairs),
                 false => self.list_members.extend(pairs),
             }
+            // Another hospital can have given the number in `7^^^HOSP` to somebody else.
+            let relations = if list.contains(['^', '~']) {
+                &mut self.shared_records
+            } else {
+                &mut self.list_members
+            };
+            let bare_ids = ids_without_qualifiers(list).into_iter().filter(|id| is_person_id(id));
+            relations.extend(bare_ids.map(|id| [token, self.keys.person_token(id)]));
         }
         let ids = fields.listed_ids.iter().chain(&fields.doubtful_id);
         let ids = ids.filter(|id| stores_people && is_person_id(id));
@@ -520,16 +528,35 @@ impl<'a> Planner<'a> {
         (self.keys.stores_people() && others.iter().all(|other| token_of(other) == token_of(first))).then_some(*first)
     }
 
-    /// Returns the stored person of the member that has a name such as `patient`.
+    /// Returns the stored person whom the `members` of an object describe, as that in a member `patient`.
     pub(crate) fn find_neighbour(&mut self, members: &[(String, Value)]) -> Option<usize> {
         // A contact is the subject only if the rules say so.
         let has_person_field = |name: &str| precedes_person(name) && self.rules.name_person(&format!("{name}_id"));
         let is_person = |(name, value): &&(String, Value)| {
             value.is_object() && (is_subject_of_record(name) || has_person_field(name))
         };
-        let (name, value) = members.iter().find(is_person).filter(|_| self.keys.stores_people())?;
+        self.keys.stores_people().then_some(())?;
+        let (name, value) = members
+            .iter()
+            .find(is_person)
+            .or_else(|| self.only_member_with_birthday(members))?;
         let fields = self.person_fields_in(name, value)?;
         self.find_owners(fields, false, None)?.people.first().copied()
+    }
+
+    /// Returns the member such as `demographics` or `header` that has the id and the birthday of a document's only person.
+    fn only_member_with_birthday<'v>(&mut self, members: &'v [(String, Value)]) -> Option<&'v (String, Value)> {
+        const MEMBERS_MAX: usize = 64;
+        let mut people = members.iter().filter(|(name, value)| {
+            members.len() <= MEMBERS_MAX
+                && value.is_object()
+                && is_identifier(name)
+                && !(is_wrapper(name) || is_word_for_relative(name) || is_role_at_work(name))
+                && self
+                    .person_fields_in(name, value)
+                    .is_some_and(|fields| fields.has_birthday && fields.first_rule().is_some())
+        });
+        people.next().filter(|_| people.next().is_none())
     }
 
     /// Returns the person fields of the current object's member `name`, if that is an object.

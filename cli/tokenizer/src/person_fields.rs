@@ -85,6 +85,16 @@ impl<'v> UnclaimedId<'v> {
             kind,
             None | Some(Kind::Keep | Kind::Remove | Kind::Id | Kind::IntegerId | Kind::Number)
         );
+        if matches!(kind, None | Some(Kind::Keep | Kind::Remove)) && is_longer_patient_key(column) {
+            let id = single_id(value).filter(|id| is_person_id(id))?;
+            return Some(Self {
+                name,
+                id,
+                kind,
+                is_patient: true,
+                is_key: false,
+            });
+        }
         let words = || PATIENT_WORDS.into_iter().chain(CUSTOMER_WORDS);
         // This runs for most values, so it avoids the cost of normalizing their names.
         let name_of_person = with_word_for_person_first(could_be_id.then(|| column.trim_start_matches('_'))?);
@@ -467,6 +477,40 @@ fn with_word_for_person_first(name: &str) -> Cow<'_, str> {
         }
         _ => name.into(),
     }
+}
+
+/// Returns whether `name` is like `dim_patient_id` or `PatientDurableKey`, and unlike `patient_id` and `patient_visit_id`.
+fn is_longer_patient_key(name: &str) -> bool {
+    const QUALIFIERS: [&str; 14] = [
+        "dim",
+        "durable",
+        "en",
+        "enterprise",
+        "global",
+        "internal",
+        "local",
+        "master",
+        "profile",
+        "record",
+        "source",
+        "src",
+        "surrogate",
+        "unique",
+    ];
+    if name.len() <= "patient_id".len() || !name.contains("atient") && !name.contains("ATIENT") {
+        return false;
+    }
+    let letters = normalize(name);
+    let stem = ["uuid", "guid", "id", "key", "sk"]
+        .iter()
+        .find_map(|end| letters.strip_suffix(end));
+    stem.and_then(|stem| stem.split_once("patient"))
+        .is_some_and(|(before, after)| {
+            !(before.is_empty() && after.is_empty())
+                && [before, after]
+                    .iter()
+                    .all(|word| word.is_empty() || QUALIFIERS.contains(word))
+        })
 }
 
 /// Returns whether a `name` beside this field may be that of a drug, a document or the like. Visits have no names.

@@ -101,8 +101,7 @@ impl<'a> StandInWriter<'a> {
             Part::Array { items, is_fhir, .. } => {
                 let mut values = Vec::with_capacity(items.len());
                 let (mut has_value, mut has_lost_record) = (false, false);
-                let is_missing = |item: &Part| matches!(item, Part::Record(..)) && item.is_withheld(self.people);
-                let lacks_person = self.lacks_key && items.iter().any(is_missing);
+                let lacks_person = self.lacks_key && self.lack_their_person(items);
                 let is_lost = |item: &Part| item.is_withheld(self.people) || self.has_lost_owner(item);
                 let is_shortened = !self.shortened_lists.is_empty() && items.iter().any(is_lost);
                 for item in items {
@@ -151,7 +150,8 @@ impl<'a> StandInWriter<'a> {
         // A row of a join whose records are all left out is no empty map.
         let is_withheld =
             |(name, part): &(MemberName, Part)| name.printable().is_some() && part.is_withheld(self.people);
-        let is_map_of_records = is_map_of_records && !members.iter().all(is_withheld);
+        let is_map_of_records =
+            is_map_of_records && !members.iter().all(is_withheld) && !self.have_only_staff_left(members);
         // In `{"Patient Info": {…}, "diagnosis": "B20"}`, the diagnosis is that person's.
         let is_known = |(name, _): &(MemberName, Part)| matches!(name, MemberName::Known(_));
         let has_one_owner = members.iter().filter(|(_, part)| is_record(part)).count() == 1

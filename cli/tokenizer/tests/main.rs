@@ -36,6 +36,7 @@ mod similar_headings;
 mod spellings;
 mod spread_values;
 mod uncertain_owners;
+mod whole_documents;
 
 use std::sync::Arc;
 

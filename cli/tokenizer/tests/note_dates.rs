@@ -70,6 +70,12 @@ fn a_date_in_a_note_moves_in_any_usual_format_or_is_removed() {
             "Pain score 7\nMarch 2026; Stay:10-14.03.2026",
             "Pain score 7\n[removed]; Stay:10-[removed]",
         ),
+        ("", "MoCA scored 22 March 2026", "MoCA scored 22 [removed]"),
+        (
+            "",
+            "1. March 2019 stroke\n2. May 2020 MI",
+            "1. [removed] stroke\n2. [removed] MI",
+        ),
         ("", "4.3.2026 ng tube", "DAY ng tube"),
         (
             "",

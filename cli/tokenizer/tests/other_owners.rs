@@ -321,3 +321,26 @@ fn a_name_in_a_list_of_participants_does_not_let_a_note_pass() {
     let shown = new_run("patient_id=person; first_name=name; last_name=name; note=text", false).json(&visit);
     assert!(shown["participants"].is_array() && shown["note"].is_null(), "{shown}");
 }
+
+#[test]
+fn a_note_loses_the_parts_of_a_name_without_spaces_and_a_misread_name() {
+    for (name, note, expected) in [
+        (
+            "山田太郎",
+            "山田さんは来院。太郎くんも元気。",
+            "_さんは来院。_くんも元気。",
+        ),
+        ("王小明", "王先生复诊，小明吃王不留行", "_先生复诊，_吃王不留行"),
+        ("김민수", "민수 님이 내원함", "_님이 내원함"),
+        ("Jürgen Müller", "Herr MÃ¼ller came", "Herr_came"),
+    ] {
+        let shown =
+            new_run("id=person; name=name; note=text", false).json(&json!({"id": 7, "name": name, "note": note}));
+        assert_eq!(
+            blank(shown["note"].as_str().unwrap())
+                .replace(" _", "_")
+                .replace("_ ", "_"),
+            expected
+        );
+    }
+}

@@ -340,3 +340,12 @@ fn the_id_beside_a_birthday_in_attributes_is_a_persons_and_a_full_name_alone_is_
 fn a_member_with_its_group_in_its_name_is_a_field() {
     assert!(propose(r#"{"patient_id":1,"clin/score":3}"#).contains("clin/score="));
 }
+
+#[test]
+fn the_id_of_people_in_a_wrapper_gets_the_rule_for_any_id() {
+    let rules = propose(r#"{"data": [{"id": "a1", "dob": "1980-05-15", "ward": {"id": "w5"}}]}"#);
+    assert!(
+        rules.starts_with("id=person;") && rules.contains("ward.id=id"),
+        "{rules}"
+    );
+}

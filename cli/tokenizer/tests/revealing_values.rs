@@ -219,3 +219,10 @@ fn neither_a_day_nor_a_short_word_passes_for_a_known_value() {
     let shown = run.json(&json!({"resourceType": "Procedure", "subject": {"reference": "Patient/8"}, "code": code}));
     assert_eq!(shown["code"], code);
 }
+
+#[test]
+fn the_first_day_of_sas_and_the_last_of_cerner_do_not_reveal_the_shift() {
+    let mut run = Run::with_keys(rules("id=person keep; end=date"), false, KeyVersion::Two);
+    let shown = run.hide("id,end\n1,1960-01-01\n2,2101-01-01T05:59:59Z\n");
+    assert_eq!(shown, "id,end\n1,\n2,\n");
+}

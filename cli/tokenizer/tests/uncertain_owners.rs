@@ -274,6 +274,7 @@ fn a_mask_or_a_hash_in_place_of_a_name_does_not_let_notes_pass() {
     for (name, is_name) in [
         ("[binary data]", false),
         ("(not given)", false),
+        ("missing", false),
         ("Ko******", false),
         ("5d41402abc4b2a76b9719d911017c592", false),
         ("S293YWxza2kgQW5uYQ==", false),

@@ -11,6 +11,7 @@ use crate::field_names::{
     DOUBTFUL_PEOPLE, header_score, is_foreign_key, is_other_role, is_role_of_subject, is_subject_of_record,
     is_word_for_people, is_word_for_person, is_word_for_staff, kind_by_name, kind_of_people, names_person,
 };
+use crate::field_words::has_id_abbreviation;
 use crate::json::{Scalar, Value, is_identifier};
 use crate::known_person::is_code_or_date;
 use crate::name_owners::is_actor;
@@ -112,6 +113,9 @@ fn may_refer_to_person(name: &str) -> bool {
     is_foreign_key(name)
         || is_in_capitals
         || letters == "pid"
+        || has_id_abbreviation(name)
+        || letters.starts_with("nhs")
+        || letters.starts_with("patient") && letters.ends_with("key")
         || name != without_key_word(name) && names_person(&letters)
 }
 
@@ -552,16 +556,14 @@ impl Sample {
                 .last()
                 .is_some_and(|parent| self.type_names.contains(parent));
             let is_person_id = has_type && name == "id" && field.is_person;
-            // Any record can be in a wrapper, and the rule `node.id` would also match Relay's `nodeId`.
+            // Any record can be in a wrapper, so the rule `data.id` would take visits for people, and `person_record` would not apply.
             let wrapper = field.parents.last().filter(|parent| name == "id" && is_wrapper(parent));
             let neighbours = || {
                 self.fields
                     .iter()
                     .filter(|other| is_named_id(&other.name) && other.parents.last() == wrapper)
             };
-            if wrapper.is_some_and(|wrapper| wrapper == "node" || neighbours().any(|other| !other.is_person))
-                && neighbours().any(|other| other.is_person)
-            {
+            if wrapper.is_some() && neighbours().any(|other| other.is_person) {
                 return field.name.clone();
             }
             // An API returns the same record outside its list.

@@ -1,7 +1,7 @@
 //! The rules that say what becomes of each field.
 
 mod file;
-mod namesakes;
+pub(crate) mod namesakes;
 mod new_dates;
 mod sources;
 

@@ -58,10 +58,10 @@ impl Rules {
             let mut ids = members.iter().filter(|(name, _)| name.eq_ignore_ascii_case("id"));
             ids.any(|(_, id)| single_id(id).is_some_and(is_person_id))
         });
-        let has_figures = LazyCell::new(|| !place.is_item && is_aggregate(place.name, members));
+        let has_figures = LazyCell::new(|| is_aggregate(place, members, version));
         for ((name, value), rule) in members.iter().zip(rules) {
             rule.take_if(|rule| match place.person.map(|_| place.name) {
-                _ if rule.names_person() && version == KeyVersion::Two && *has_figures => true,
+                _ if rule.names_person() && *has_figures => true,
                 _ if is_counter(name, value) => version == KeyVersion::Two && rule.names_person() && *has_own_id,
                 // An insurance with an id of its own is a plan, whose code is not the person's.
                 Some(parent) if name == "code" && is_kept_by_accident(&format!("{}.code", stem_of(parent)), rule) => {
@@ -88,11 +88,14 @@ impl Rules {
     }
 }
 
-/// Returns whether the object `name` is such a member, and has only numbers among its `members`.
-fn is_aggregate(name: &str, members: &[(String, Value)]) -> bool {
+/// Returns whether the object at `place` is such a member, and has only numbers among its `members`.
+pub(crate) fn is_aggregate(place: Place<'_>, members: &[(String, Value)], version: KeyVersion) -> bool {
     let is_figure = |(_, value): &(String, Value)| match value {
         Value::Scalar(figure) => is_number(figure.as_str()),
         value => *value == Value::Null,
     };
-    AGGREGATES.iter().any(|other| other.eq_ignore_ascii_case(name)) && members.iter().all(is_figure)
+    version == KeyVersion::Two
+        && !place.is_item
+        && AGGREGATES.iter().any(|other| other.eq_ignore_ascii_case(place.name))
+        && members.iter().all(is_figure)
 }

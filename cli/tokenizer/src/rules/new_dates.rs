@@ -44,8 +44,9 @@ impl WrittenDate {
 impl Rules {
     /// Returns the dates in a `text` that a program writes to `field`. One that has two readings comes twice.
     pub fn dates_in(&self, field: &str, text: &str) -> Vec<WrittenDate> {
-        static NUMBERS: LazyLock<Regex> =
-            LazyLock::new(|| crate::compile(r"[0-9]+[-./年][0-9][0-9]?[-./月][0-9]+日?|[0-9]{8}T[0-9]{4}|[0-9]{6,}"));
+        static NUMBERS: LazyLock<Regex> = LazyLock::new(|| {
+            crate::compile(r"[0-9]+(?:[-/]|[.年] ?)[0-9][0-9]?(?:[-/]|[.月] ?)[0-9]+日?|[0-9]{8}T[0-9]{4}|[0-9]{6,}")
+        });
         if !text.contains(char::is_numeric) || !self.move_dates() {
             return Vec::new();
         }
@@ -67,11 +68,11 @@ impl Rules {
             }];
         }
         let named_dates = dates_with_month_names(text).filter_map(|date| WrittenDate::new(date.range.start, date.day));
-        let mut dates: Vec<WrittenDate> = named_dates.chain(dates_around_times(text)).collect();
+        let mut dates: Vec<WrittenDate> = named_dates.chain(dates_in_other_orders(text)).collect();
         dates.extend(
             NUMBERS
                 .find_iter(text)
-                .flat_map(|date| self.readings_of(date.start(), date.as_str())),
+                .flat_map(|date| self.readings_of(date.start(), &date.as_str().replace(' ', ""))),
         );
         dates.sort_by_key(|date| date.start);
         dates
@@ -128,15 +129,26 @@ impl Rules {
     }
 }
 
-/// Returns the dates such as `Tue Aug 19 10:00:00 2025`, as C and Java write them.
-fn dates_around_times(text: &str) -> impl Iterator<Item = WrittenDate> {
-    static DATE: LazyLock<Regex> = LazyLock::new(|| {
-        crate::compile(r"(?-u)\b([A-Z][a-z]{2}) {1,2}(\d\d?) \d\d:\d\d:\d\d(?: [A-Z+-][A-Z0-9]{2,4})? (\d{4})\b")
+/// Returns the dates such as `Tue Aug 19 10:00:00 2025`, as C and Java write them, and such as `2025 Aug 19`.
+fn dates_in_other_orders(text: &str) -> impl Iterator<Item = WrittenDate> {
+    static ORDERS: LazyLock<[Regex; 2]> = LazyLock::new(|| {
+        let (year, day) = (r"(?<year>\d{4})", r"(?<day>\d\d?)");
+        [
+            format!(r"(?<month>[A-Z][a-z]{{2}}) {{1,2}}{day} \d\d:\d\d:\d\d(?: [A-Z+-][A-Z0-9]{{2,4}})? {year}"),
+            format!(r"{year},? (?<month>[A-Z][a-z]{{2,8}})\.? {day}"),
+        ]
+        .map(|order| crate::compile(&format!(r"(?-u)\b{order}\b")))
     });
-    DATE.captures_iter(text).filter_map(|parts| {
-        let day = day_of(&format!("{} {} {}", &parts[2], &parts[1], &parts[3]), None)?;
-        WrittenDate::new(parts.get(0)?.start(), day)
-    })
+    ORDERS
+        .iter()
+        .flat_map(|order| order.captures_iter(text))
+        .filter_map(|parts| {
+            let day = day_of(
+                &format!("{} {} {}", &parts["day"], &parts["month"], &parts["year"]),
+                None,
+            )?;
+            WrittenDate::new(parts.get(0)?.start(), day)
+        })
 }
 
 /// Returns the format that an `integer` in a field for dates most likely has.
@@ -196,6 +208,11 @@ mod tests {
                 "note",
                 "scan_05-May-2026T10, 06-May-26, May 7, 20 mg",
                 "2026-05-05 2026-05-06",
+            ),
+            (
+                "note",
+                "2. 3. 2026, then 2026. 03. 04., then 2026 Mar 5",
+                "2026-03-02 2026-03-04 2026-03-05",
             ),
             ("code", "2026", ""),
             ("code", "E11.9 1.2.3 123-45-6789 10.0.0.1 1-0-1", ""),
