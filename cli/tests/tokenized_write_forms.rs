@@ -161,3 +161,87 @@ async fn a_visit_neither_moves_through_an_action_or_a_shared_key_nor_loses_its_h
     write("PATCH", "", json!({"patient_id": other}), refusal);
     write("PATCH", "", json!({"patient_id": owner}), ["200", "patient_id"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_selects_by_ids_and_is_checked_in_graphql_and_in_parts_of_sql() {
+    let rules = "--rule id=person --rule patient_id=person --rule note=text --rule seen=date --rule status=keep";
+    let world = World::with_rule_set(&format!("--key prod/clinic {rules}")).await;
+    let (api, agent) = start_writer(&world);
+    api.respond(JSON_HEAD, br#"{"id":"9","name":"Jones","dob":"1980-05-15"}"#);
+    let patient = agent.curl("$clinic/patients");
+    let [other, name] = ["id", "name"].map(|field| after(&patient, &format!(r#""{field}":""#)));
+    api.respond(
+        JSON_HEAD,
+        br#"{"id":"11","patient_id":"7","note":"Smith came","room":"4b"}"#,
+    );
+    let visit = agent.curl("$clinic/visits");
+    let visit = after(&visit, r#""id":""#);
+    api.take_requests();
+    let sql = |text: String| ("$clinic/sql".to_owned(), json!({"sql": text}));
+    let mutation = |argument: &str, value: &str| {
+        let query = format!(r#"mutation($v: String) {{ updateVisit(id: "{visit}", {argument}) {{ id }} }}"#);
+        (
+            "$clinic/graphql".to_owned(),
+            json!({"query": query, "variables": {"v": value}}),
+        )
+    };
+    let patch = |path: String, body| (format!("-X PATCH $clinic/{path}"), body);
+    let send = |(target, body): (String, serde_json::Value), expected: [&str; 2]| {
+        fs::write(world.path("body.json"), body.to_string()).unwrap();
+        agent.expect(&format!("--json @body.json {target}"), expected);
+    };
+    let status = || json!({"status": "done"});
+    for (write, reason) in [
+        (sql(format!("DELETE FROM patients WHERE name = '{name}'")), "by a name"),
+        (patch(format!("patients?name=eq.{name}"), status()), "by a name"),
+        (sql(format!("DELETE FROM visits WHERE id > '{visit}'")), "range"),
+        (patch(format!("visits?id=gt.{visit}"), status()), "range"),
+        (
+            patch(
+                "visits".to_owned(),
+                json!({"where": {"id": {"$lt": visit}}, "data": status()}),
+            ),
+            "range",
+        ),
+        (
+            patch("visits?status=eq.open".to_owned(), json!({"patient_id": other})),
+            "another person",
+        ),
+        (mutation("patientId: $v", other), "another person"),
+        (mutation("note: $v", "called"), "removed a note"),
+        (mutation("room: null", ""), "'room'"),
+        (mutation("seen: $v", "07/30/25"), "new_dates"),
+        (
+            sql(format!("UPDATE visits SET seen = '07/30/25' WHERE id = '{visit}'")),
+            "new_dates",
+        ),
+        (
+            sql(format!("UPDATE visits SET room = NULL WHERE id = '{visit}'")),
+            "'room'",
+        ),
+        (
+            patch(format!("visits/{visit}?updateMask=status,room"), status()),
+            "'room'",
+        ),
+        (
+            patch(
+                format!("visits/{visit}"),
+                json!({"set": format!("status = 'by {name}'")}),
+            ),
+            "show unchanged",
+        ),
+    ] {
+        send(write, ["403", reason]);
+    }
+    assert_eq!(api.take_requests(), "");
+    for write in [
+        sql(format!("DELETE FROM patients WHERE id = '{other}' AND name = '{name}'")),
+        sql(format!("SELECT id FROM visits WHERE id > '{visit}'")),
+        sql(format!(
+            "UPDATE visits SET seen = now() + interval '30 days' WHERE id = '{visit}'"
+        )),
+        patch(format!("patients/{other}?name={name}"), status()),
+    ] {
+        send(write, ["200", "OK"]);
+    }
+}

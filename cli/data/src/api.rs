@@ -145,7 +145,7 @@ impl ApiFilter {
             None => origin.path.clone(),
         };
         self.session
-            .check_parameters(&mut origin, head.uri.query().unwrap_or_default());
+            .check_parameters(&mut origin, head.uri.query().unwrap_or_default(), true);
         let follows_link = link.is_some();
         let parameters = parameters_of(head, Some(&body));
         // A value in place of a stand-in must not lead to another path.
@@ -350,7 +350,7 @@ impl ApiFilter {
                 let form = self
                     .session
                     .restore(origin, |issued| issued.restore_form(text, is_fhir));
-                self.session.check_parameters(origin, text);
+                self.session.check_parameters(origin, text, false);
                 form.inspect(|form| self.note_people_in_form(form, head.uri.path(), origin))
             }
             _ => {

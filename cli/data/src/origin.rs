@@ -296,12 +296,7 @@ impl Origin {
         let changes = &self.unsafe_fields.owner_changes;
         // Whatever a request for `/visits/7/…` is called, it has no use for another patient than that visit's.
         let segments = || self.written_path.split(['/', '(', ')']);
-        let in_path = segments().filter_map(|segment| {
-            segment
-                .parse()
-                .ok()
-                .filter(|_| self.stands_for_person(segment, tokenizer))
-        });
+        let in_path = segments().filter_map(|segment| self.person_shown_as(segment, tokenizer));
         let stated: BTreeSet<PersonToken> = changes.new_owners().chain(in_path).collect();
         let has_visits = |name: &str| has_things(name) && !is_shared_by_people(name);
         let has_other_owner = |(name, key): (&str, &str)| {
@@ -309,13 +304,15 @@ impl Origin {
             has_visits(name) && !owners.is_empty() && stated.iter().any(|person| !owners.contains(person))
         };
         segments().zip(segments().skip(1)).any(has_other_owner)
+            || changes.set_owner() && self.unsafe_fields.selection.lacks_key()
             || changes.has_any(&named.into_iter().chain(owners).collect())
     }
 
-    /// Returns whether `token` is that of a person's id, and not that of a visit.
-    fn stands_for_person(&self, token: &str, tokenizer: &Tokenizer) -> bool {
-        let value = self.restored.iter().find(|restored| restored.stand_in() == token);
-        value.is_some_and(|id| tokenizer.keys().person_token(id.value()).to_string() == token)
+    /// Returns the person whose id has this token or integer. Visit 7 has another `stand_in` than patient 7.
+    fn person_shown_as(&self, stand_in: &str, tokenizer: &Tokenizer) -> Option<PersonToken> {
+        let id = self.restored.iter().find(|restored| restored.stand_in() == stand_in)?;
+        Some(tokenizer.keys().person_token(id.value()))
+            .filter(|person| person.to_string() == stand_in || person.integer() == stand_in)
     }
 
     /// Returns the field of a note that a write may replace although the program has not seen it.

@@ -183,7 +183,7 @@ pub(crate) fn is_revision(object: &Value) -> bool {
 pub(crate) fn find_incomplete<'r>(path: &'r str, body: &'r Value, tokenizer: &Tokenizer) -> Option<&'r str> {
     find_incomplete_list_in(path, body, tokenizer)
         .or_else(|| find_incomplete_member(body, tokenizer))
-        .or_else(|| find_incomplete_list_in_mutation(body.member("query")?.as_text()?, tokenizer))
+        .or_else(|| find_incomplete_argument(body.member("query")?.as_text()?, tokenizer))
 }
 
 /// Returns the name of an object that was not shown whole, if the `body` for `path` has a new one. Some APIs merge it, and
@@ -383,14 +383,14 @@ fn is_updating_mutation(text: &str) -> bool {
     text.contains("mutation") && FIELD.captures_iter(text).any(|field| is_updating_field(&field[1]))
 }
 
-/// Returns a list that was not shown whole, if the `text` of such a mutation writes it out, as in `drugs: []`.
-fn find_incomplete_list_in_mutation<'t>(text: &'t str, tokenizer: &Tokenizer) -> Option<&'t str> {
-    static LIST: LazyLock<Regex> = LazyLock::new(|| compile(r"(?-u)[\s,({](\w{1,128})\s*:\s*[\[$]"));
-    let lists = LIST
-        .captures_iter(text)
-        .filter_map(|parts| Some(parts.get(1)?.as_str()));
-    let mut incomplete_lists = lists.filter(|name| loss_of(name, tokenizer) > Some(Loss::Members));
-    incomplete_lists.next().filter(|_| is_updating_mutation(text))
+/// Returns a member that was not shown whole, if the `text` of such a mutation replaces or clears it, as in `drugs: []`
+/// or `ward: null`.
+fn find_incomplete_argument<'t>(text: &'t str, tokenizer: &Tokenizer) -> Option<&'t str> {
+    static ARGUMENT: LazyLock<Regex> = LazyLock::new(|| compile(r"(?-u)[\s,({](\w{1,128})\s*:\s*([\[$]|null\b)"));
+    let arguments = ARGUMENT.captures_iter(text).map(|parts| parts.extract().1);
+    let mut lost = arguments
+        .filter(|[name, value]| loss_of(name, tokenizer).is_some_and(|loss| loss > Loss::Members || *value == "null"));
+    lost.next().map(|[name, _]| name).filter(|_| is_updating_mutation(text))
 }
 
 /// Returns whether `value` takes the place of a list or an object, and is not merged into it. Prisma has the operator `set`.
@@ -403,7 +403,7 @@ fn replaces_member(value: &Value) -> bool {
 }
 
 /// Returns what a member of this `name` has lost, unless the rules let a write replace it anyway.
-fn loss_of(name: &str, tokenizer: &Tokenizer) -> Option<Loss> {
+pub(crate) fn loss_of(name: &str, tokenizer: &Tokenizer) -> Option<Loss> {
     let may_be_replaced = tokenizer.rules().may_replace.iter().any(|entry| entry == name);
     tokenizer.loss_of_member(name).filter(|_| !may_be_replaced)
 }

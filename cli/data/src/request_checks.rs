@@ -32,8 +32,8 @@ impl Session {
         Ok(())
     }
 
-    /// Does the same for a query or a form, and for the path.
-    pub(crate) fn check_parameters(&self, origin: &mut Origin, form: &str) {
+    /// Does the same for a `form`, which `is_query` if it is in the address, and for the path.
+    pub(crate) fn check_parameters(&self, origin: &mut Origin, form: &str, is_query: bool) {
         let path = origin.written_path.clone();
         self.search_integers(origin, |search| search.add_text(&path));
         for (name, value) in form_urlencoded::parse(form.as_bytes()) {
@@ -41,7 +41,10 @@ impl Session {
         }
         if let Some(mut checker) = origin.field_checker(&self.tokenizer.lock()) {
             checker.check_path(&path);
-            checker.check_form(&path, form);
+            match is_query {
+                true => checker.check_query(&path, form),
+                false => checker.check_form(&path, form),
+            }
         }
     }
 
@@ -271,6 +274,17 @@ impl Session {
                      may_replace at the top of the rules of {}",
                     self.rule_set()
                 )));
+            }
+            if origin.unsafe_fields.selection.has_range {
+                return Err(usage(
+                    "this write selects a range of stand-ins, whose real values have another order; select each record by its id",
+                ));
+            }
+            if origin.unsafe_fields.selection.has_only_name() {
+                return Err(usage(
+                    "this write selects its records by a name or an address, which other people can have under another token; select \
+                     each record by its id",
+                ));
             }
             if origin.unsafe_fields.has_inline_resource {
                 return Err(usage(

@@ -33,6 +33,16 @@ impl Visitor for Groups<'_> {
     type Break = ();
 
     fn pre_visit_select(&mut self, select: &Select) -> ControlFlow<()> {
+        // A figure under the name of a person field is nobody's id.
+        let is_false_id = |(item, alias): (&Expr, &str)| {
+            self.rules.name_person(alias)
+                && !self.rules.is_own_key(alias)
+                && call_in(item)
+                    .is_some_and(|(name, _)| ["avg", "count", "rank", "row_number", "sum"].contains(&&*name))
+        };
+        if select.projection.iter().filter_map(expression_of).any(is_false_id) {
+            return ControlFlow::Break(());
+        }
         if select
             .selection
             .as_ref()

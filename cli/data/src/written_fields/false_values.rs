@@ -42,10 +42,27 @@ impl FieldChecker<'_> {
         }
     }
 
+    /// Notes a `text` that a statement gives to a `field` for dates, even in an unknown format. With fewer digits, it is more
+    /// likely a part of a computation, as in `now() + interval '30 days'`.
+    pub(super) fn note_unreadable_date(&mut self, field: &str, text: &str) {
+        const DIGITS_MIN: usize = 4;
+        if text.matches(char::is_numeric).count() >= DIGITS_MIN && !self.is_in_read && !self.may_be_search {
+            let place = DatePlace {
+                parents: &[],
+                field,
+                is_paired: true,
+            };
+            self.found
+                .dates
+                .add_unreadable(self.tokenizer.rules(), &place, text.trim_matches(['"', '\'']));
+        }
+    }
+
     pub(super) fn note_stored_values(&mut self, values: &[StoredValue]) {
         for value in values {
             for literal in &value.literals {
                 self.note_value(value.column.as_deref().unwrap_or_default(), literal);
+                self.note_unreadable_date(value.column.as_deref().unwrap_or_default(), literal);
             }
         }
     }

@@ -4,6 +4,8 @@ mod copies;
 mod false_values;
 mod owner_changes;
 mod replacements;
+mod selections;
+mod statements;
 
 use std::collections::BTreeSet;
 
@@ -15,18 +17,15 @@ use symbolon_tokenizer::{
 };
 
 use self::owner_changes::{Action, OwnerChanges};
+use self::selections::Selection;
 use crate::disguised_stand_ins::{decoded_bytes, has_divided_number};
-use crate::fhir_patches::{has_inline_resource, is_reading_operation, patched_resources, replaces_shown_resource};
+use crate::fhir_patches::{is_reading_operation, patched_resources, replaces_shown_resource};
 use crate::named_people::{
-    ASSIGNING_OPERATORS, PEOPLE_MAX, Reach, StoredValue, assignments, bound_values, has_parameters,
-    has_syntax_of_storing, is_call, may_have_statement, resembles_storing, stored_values, with_bound_values,
+    ASSIGNING_OPERATORS, PEOPLE_MAX, Reach, has_parameters, may_have_statement, resembles_storing,
 };
-use crate::replaced_members::is_replacing_statement;
 use crate::update_expressions::updated_attributes;
-use crate::write_conditions::{
-    is_condition, may_be_abbreviation, reach_of_condition, reach_of_mutation, widens_selection,
-};
-use crate::write_scripts::{defines_variables, is_write_command, is_write_script, names_in};
+use crate::write_conditions::{is_condition, may_be_abbreviation, reach_of_condition, widens_selection};
+use crate::write_scripts::{is_write_command, names_in};
 use crate::written_dates::{DatePlace, WrittenDates, date_in_items, is_searching_call, only_finds_records};
 use crate::written_notes::{NoteChecker, RecordOwners, WrittenNotes};
 use crate::written_numbers::NumberChecker;
@@ -49,9 +48,6 @@ const TARGET_NAMES: [&str; 7] = ["path", "field", "column", "attribute", "proper
 
 /// The number of fields that one `value` is paired with.
 const TARGETS_MAX: usize = 16;
-
-/// The number of members of one object that are read as statements with placeholders.
-const STATEMENTS_MAX: usize = 8;
 
 /// The first fields of a request that must not be stored.
 #[derive(Default)]
@@ -89,6 +85,7 @@ pub(crate) struct UnsafeFields {
     pub(crate) copied_field: Option<String>,
     pub(crate) notes: WrittenNotes,
     pub(crate) owner_changes: OwnerChanges,
+    pub(crate) selection: Selection,
     /// A field that repeats a passage of a note in which a date was moved.
     pub(crate) with_moved_date: Option<String>,
     /// A field that gets a number which may be another run's stand-in.
@@ -119,6 +116,8 @@ pub(crate) struct FieldChecker<'a> {
     is_parameter: bool,
     /// Whether the current value only selects records.
     is_in_condition: bool,
+    /// Whether it is in the address of a request that can only write.
+    is_in_query: bool,
     /// Whether the current value is in a part of the request that stores nothing, such as the parameters of a query.
     is_in_read: bool,
     /// Whether the current value is in one of several items of a list, which can be about different people.
@@ -154,6 +153,7 @@ impl<'a> FieldChecker<'a> {
             is_in_stored_document: false,
             is_parameter: false,
             is_in_condition: false,
+            is_in_query: false,
             is_in_read: false,
             is_in_bulk: false,
             has_checked_all_names: false,
@@ -169,6 +169,7 @@ impl<'a> FieldChecker<'a> {
         if self.found.is_certain_write || !only_finds_records(path) {
             self.found.dates.add_path(self.tokenizer.rules(), path);
         }
+        self.found.selection.add_path(path);
         let pairs = path.split('/').zip(path.split('/').skip(1));
         let is_personal = |restored: &&RestoredValue| {
             let stand_in = restored.stand_in();
@@ -183,6 +184,12 @@ impl<'a> FieldChecker<'a> {
         pairs
             .filter(|(_, token)| is_name_token(token) || others.contains(token))
             .for_each(|(field, token)| self.check_kept(field, token));
+    }
+
+    /// Checks the `query` of an address, whose parameters can select the records of a PATCH or a DELETE.
+    pub(crate) fn check_query(&mut self, path: &str, query: &str) {
+        self.is_in_query = self.found.is_certain_write;
+        self.check_form(path, query);
     }
 
     pub(crate) fn check_form(&mut self, path: &str, form: &str) {
@@ -286,6 +293,7 @@ impl<'a> FieldChecker<'a> {
                     if is_paired {
                         self.note_owner(field, text.as_str());
                         self.note_replaced_note(field);
+                        self.check_update_mask(text.as_str());
                     }
                     if is_paired && !self.is_in_read && !self.may_be_search {
                         let place = DatePlace {
@@ -299,6 +307,7 @@ impl<'a> FieldChecker<'a> {
                     }
                     let is_condition =
                         is_condition(field, text.as_str()) && !self.tokenizer.rules().have_rule_for(field);
+                    self.note_selecting_value(field, text.as_str(), is_condition);
                     if is_condition {
                         self.found.notes.extend_reach(reach_of_condition(text.as_str()));
                     }
@@ -324,7 +333,10 @@ impl<'a> FieldChecker<'a> {
                     self.check_bound_values(statement, &Value::Array(values.to_vec()));
                 }
                 let outer_place = (self.is_parameter, self.is_in_read, self.is_in_bulk);
-                self.is_in_bulk |= items.len() > 1 && items.iter().all(|item| item.member("op").is_none());
+                // The operations of a patch are all for one record.
+                let is_patch =
+                    ["parameter", "part"].contains(&field) || items.iter().any(|item| item.member("op").is_some());
+                self.is_in_bulk |= items.len() > 1 && !is_patch;
                 self.is_in_read |= is_query_with_values(items);
                 self.is_parameter |= items.first().and_then(Value::as_text).is_some_and(resembles_storing);
                 items
@@ -358,6 +370,7 @@ impl<'a> FieldChecker<'a> {
                 });
                 let placeholders = statement.map(placeholder_names);
                 self.note_conditions(field, members);
+                self.note_ranges(members);
                 let (is_patch, patched_path) = (members.iter().any(|(name, _)| name == "path"), path_in_patch(members));
                 self.check_copies(members);
                 self.note_dates_in_parts(field, members);
@@ -483,179 +496,6 @@ impl<'a> FieldChecker<'a> {
         targets.filter_map(|(_, path)| path.as_text().map(last_name_in))
     }
 
-    /// Checks the values for the placeholders of the statements among the members of a `request`.
-    fn check_statements(&mut self, request: &Value) {
-        let Value::Object(members) = request else { return };
-        let statements = members.iter().filter(|(name, _)| may_have_statement(name));
-        let mut statements = statements.filter_map(|(_, statement)| statement.as_text()).peekable();
-        if statements.peek().is_none() {
-            return;
-        }
-        let request = with_parsed_members(members);
-        for statement in statements.by_ref().take(STATEMENTS_MAX) {
-            self.check_bound_values(statement, &request);
-        }
-        self.found.has_unparsed_write |=
-            !self.restored.is_empty() && statements.any(|text| resembles_storing(text) || assignments(text).is_some());
-    }
-
-    /// Checks the values that a `request` has for the placeholders of `statement`.
-    fn check_bound_values(&mut self, statement: &str, request: &Value) {
-        if self.is_in_stored_document {
-            return;
-        }
-        for (field, value) in bound_values(statement, request, |_| true) {
-            self.note_bound_value(field, value);
-        }
-        let filled_statement = with_bound_values(statement, request);
-        self.found.has_unparsed_write |= filled_statement.is_err()
-            && (self.personal_stand_in.is_some() || !self.restored.is_empty() && resembles_storing(statement));
-        if let Ok(Some(statement)) = filled_statement {
-            self.note_stored_values(&stored_values(&statement, self.tokenizer.rules()).unwrap_or_default());
-            self.note_value("", &statement);
-            self.found.has_unknown_column |= self.personal_stand_in.is_some() && is_call(&statement);
-        }
-        if self.restored.is_empty() {
-            return;
-        }
-        let bound = bound_values(statement, request, |field| {
-            !self.is_replaced(field) || self.has_note(field)
-        });
-        let mut checked_documents = BTreeSet::new();
-        for (field, value) in &bound {
-            // The members of GraphQL's input objects are fields themselves.
-            if checked_documents.insert(std::ptr::from_ref(*value)) && has_object(value) {
-                self.check_stored_document(value);
-            }
-            match value.member("value").unwrap_or(value) {
-                Value::Scalar(text) => self.check_kept(field, text.as_str()),
-                list @ Value::Array(_) => self.check_kept(field, &list.to_json()),
-                _ => {}
-            }
-        }
-        // A placeholder whose value is not known, as in `lower(?)`, may have a name or an email address.
-        let Some(name) = self.personal_stand_in else {
-            return;
-        };
-        let stored = stored_values(statement, self.tokenizer.rules()).into_iter().flatten();
-        let bound_fields: BTreeSet<&str> = bound.iter().map(|(field, _)| *field).collect();
-        for column in stored.filter_map(|value| value.column.filter(|_| value.has_placeholder)) {
-            if !bound_fields.contains(&*column) && self.is_kept(&column) {
-                self.check_kept(&column, name);
-            }
-            if !bound_fields.contains(&*column) && !self.has_checked_all_names && self.has_note(&column) {
-                (self.has_checked_all_names, self.found.notes.are_stored) = (true, true);
-                for name in self
-                    .restored
-                    .iter()
-                    .map(RestoredValue::stand_in)
-                    .filter(|token| is_name_token(token))
-                {
-                    self.notes.check(name, &BTreeSet::new(), &mut self.found.notes);
-                }
-            }
-        }
-    }
-
-    fn check_text(&mut self, field: &str, text: &str) {
-        if self.is_in_stored_document {
-            return self.check_kept(field, text);
-        }
-        let (stored, has_values) = (stored_values(text, self.tokenizer.rules()), !self.restored.is_empty());
-        self.note_stored_values(stored.as_deref().unwrap_or_default());
-        self.check_copied_columns(stored.as_deref().unwrap_or_default());
-        self.check_replaced_columns(stored.as_deref().unwrap_or_default());
-        self.note_owners_in_sql(stored.as_deref().unwrap_or_default());
-        self.found.has_whole_record |= is_replacing_statement(text);
-        for value in stored.iter().flatten().filter(|_| has_values) {
-            let text = value.literals.join(" ");
-            if value.has_placeholder || self.has_stand_in(&text) {
-                self.found.notes.extend_reach(value.reach);
-            }
-            match &value.column {
-                Some(column) => {
-                    self.check_kept(column, &text);
-                    self.check_document_in_column(column, value);
-                }
-                // A placeholder can have any of the request's values.
-                None => self.found.has_unknown_column |= value.has_placeholder || self.has_stand_in(&text),
-            }
-        }
-        self.found.has_unparsed_write |= has_values
-            && stored.is_none()
-            && resembles_storing(text)
-            && (may_have_statement(field) || has_syntax_of_storing(text) && !self.has_note(field));
-        self.found.has_unknown_column |= self.personal_stand_in.is_some() && may_have_statement(field) && is_call(text);
-        let pairs = assignments(text).filter(|_| stored.is_none());
-        if has_values && pairs.is_some() {
-            self.found.notes.extend_reach(reach_of_mutation(text));
-            self.found.has_inline_resource |= self.tokenizer.rules().writes_fhir() && has_inline_resource(text);
-        }
-        if has_values && stored.is_none() {
-            self.check_script(field, text, pairs.is_some());
-        }
-        match pairs {
-            Some(pairs) => {
-                for (field, value) in pairs {
-                    self.note_value(field, value);
-                    self.note_owner(field, value);
-                    self.check_kept(field, value);
-                }
-            }
-            None if stored.is_none() && SEARCH_FIELDS.contains(&field) => return,
-            None => {}
-        }
-        self.check_kept(field, text);
-        if self.found.with_moved_date.is_none() && self.tokenizer.has_moved_date_in(text) {
-            self.found.with_moved_date = Some(field.to_owned());
-        }
-    }
-
-    /// Notes a kept field that `text` mentions, if that is code in which any value of the request could reach the field.
-    /// `has_pairs` says whether its fields were paired with their values.
-    fn check_script(&mut self, field: &str, text: &str, has_pairs: bool) {
-        let may_be_code =
-            may_have_statement(field) || !self.tokenizer.rules().have_rule_for(field) && !self.has_note(field);
-        let is_unchecked = || match has_pairs {
-            true => defines_variables(text),
-            false => is_write_script(text) && Value::parse(text).is_err(),
-        };
-        if self.found.in_script.is_none() && may_be_code && is_unchecked() {
-            self.note_kept_among(names_in(text));
-        }
-    }
-
-    /// Checks an SQL expression that may build or change a document, as `jsonb_set` does.
-    fn check_document_in_column(&mut self, column: &str, value: &StoredValue) {
-        if self.tokenizer.rules().have_rule_for(column) {
-            return;
-        }
-        // One string on its own is a value, and no path.
-        let may_have_paths = value.literals.len() > 1 || value.has_placeholder;
-        for literal in &value.literals {
-            match Value::parse(literal) {
-                Ok(document) if !matches!(document, Value::Scalar(_)) => self.check_stored_document(&document),
-                _ if may_have_paths && (literal.starts_with('{') || !literal.contains(' ')) => {
-                    self.note_kept_among(names_in(literal).last().into_iter());
-                }
-                _ => {}
-            }
-        }
-    }
-
-    fn check_stored_document(&mut self, document: &Value) {
-        self.is_in_stored_document = true;
-        self.check_member("", document, true);
-        self.is_in_stored_document = false;
-    }
-
-    fn note_kept_among<'n>(&mut self, mut names: impl Iterator<Item = &'n str>) {
-        let kept = names.find(|name| self.is_kept(name));
-        if self.found.in_script.is_none() && kept.is_some() && self.personal_stand_in.is_some() {
-            self.found.in_script = kept.map(str::to_owned);
-        }
-    }
-
     fn has_stand_in(&self, text: &str) -> bool {
         let mut numbers = self.restored.iter().take(PEOPLE_MAX).map(RestoredValue::stand_in);
         find_tokens(&with_usual_prefixes(&with_plain_hyphens(text)))
@@ -733,17 +573,6 @@ fn has_prose(text: &str) -> bool {
     text.matches(char::is_alphabetic).count() > token_letters
 }
 
-fn has_object(value: &Value) -> bool {
-    match value {
-        Value::Array(items) => items.iter().any(has_object),
-        // Drivers put a single value into an object that states its type.
-        Value::Object(members) => members
-            .iter()
-            .any(|(name, inner)| !["value", "type", "name"].contains(&name.as_str()) || has_object(inner)),
-        _ => false,
-    }
-}
-
 fn has_name_token(value: &Value) -> bool {
     match value {
         Value::Array(items) => items.iter().any(has_name_token),
@@ -752,15 +581,4 @@ fn has_name_token(value: &Value) -> bool {
             .as_text()
             .is_some_and(|text| find_tokens(text).any(|range| is_name_token(&text[range]))),
     }
-}
-
-/// Returns an object with these `members`. Strings of JSON are parsed, because GraphQL accepts its `variables` as one.
-fn with_parsed_members(members: &[(String, Value)]) -> Value {
-    let parse = |(name, value): &(String, Value)| {
-        let json = value.as_text().filter(|text| text.trim_start().starts_with(['{', '[']));
-        let json = json.filter(|_| has_parameters(name));
-        let parsed = json.and_then(|json| Value::parse(json).ok());
-        (name.clone(), parsed.unwrap_or_else(|| value.clone()))
-    };
-    Value::Object(members.iter().map(parse).collect())
 }

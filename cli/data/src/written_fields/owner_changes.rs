@@ -47,7 +47,7 @@ impl Action {
             [] => false,
         };
         match *segments {
-            [_, "relationships", _] => Self::Move,
+            [_, "relationships", _] | ["$ref", ..] => Self::Move,
             [action, ..] if is_move(action) => Self::Move,
             [_, key, name] if has_id(key) && has_things(name) && !is_shared_by_people(name) => Self::Unknown,
             _ => Self::None,
@@ -73,6 +73,11 @@ impl OwnerChanges {
     pub(crate) fn has_any(&self, people: &BTreeSet<PersonToken>) -> bool {
         let people = &(people - &self.relatives) | &self.new_owners;
         self.has_other_owner || self.sets_owner && people.len() > 1
+    }
+
+    /// Returns whether the request stores a person's id in a record that exists.
+    pub(crate) fn set_owner(&self) -> bool {
+        self.sets_owner && !self.new_owners.is_empty()
     }
 
     pub(crate) fn new_owners(&self) -> impl Iterator<Item = PersonToken> {

@@ -1,14 +1,15 @@
 //! Notes the records, lists and objects that a write replaces.
 
+use symbolon_tokenizer::field_words;
 use symbolon_tokenizer::json::Value;
 
 use super::FieldChecker;
 use crate::named_people::StoredValue;
 use crate::replaced_members::{
     find_incomplete, find_incomplete_object, has_hidden_value, has_record, is_adding_name, is_revision,
-    is_shown_resource, is_unlisted_put, is_update, repeats_incomplete_record, replaces_without_address,
+    is_shown_resource, is_unlisted_put, is_update, loss_of, repeats_incomplete_record, replaces_without_address,
 };
-use crate::written_paths::field_in_path;
+use crate::written_paths::{field_in_path, last_name_in};
 
 impl FieldChecker<'_> {
     /// Notes whether a `document` that is sent to `path` replaces anything that the program has seen only in part.
@@ -59,9 +60,29 @@ impl FieldChecker<'_> {
             let is_cleared = value.literals == ["NULL"] || value.literals == [""];
             if self.is_hidden_note(column) {
                 self.found.replaced_note.get_or_insert_with(|| column.to_owned());
-            } else if is_cleared && has_hidden_value(column, self.tokenizer) {
-                self.found.incomplete_member.get_or_insert_with(|| column.to_owned());
+            } else if is_cleared {
+                self.note_cleared_field(column);
             }
+        }
+    }
+
+    /// Notes that a write makes `field` null or empty, if that has had a hidden value.
+    pub(super) fn note_cleared_field(&mut self, field: &str) {
+        if has_hidden_value(field, self.tokenizer) {
+            self.found.incomplete_member.get_or_insert_with(|| field.to_owned());
+        }
+    }
+
+    /// Checks the `fields` of the current member, if that is like Google's `updateMask`. The API clears those that the body lacks.
+    pub(super) fn check_update_mask(&mut self, fields: &str) {
+        let is_mask = |name: &String| matches!(&*field_words(name), [first, last] if last == "mask" && ["field", "update"].contains(&&**first));
+        if !self.is_in_stored_value() || !self.path.iter().any(is_mask) {
+            return;
+        }
+        self.found.has_whole_record |= fields == "*";
+        let mut names = fields.split(',').map(|path| last_name_in(path.trim()));
+        if let Some(name) = names.find(|name| loss_of(name, self.tokenizer).is_some() && !self.has_note(name)) {
+            self.found.incomplete_member.get_or_insert_with(|| name.to_owned());
         }
     }
 
