@@ -207,6 +207,45 @@ async fn a_write_selects_by_ids_and_is_checked_in_graphql_and_in_parts_of_sql() 
             patch("visits?status=eq.open".to_owned(), json!({"patient_id": other})),
             "another person",
         ),
+        (
+            patch(format!("clinics/7/patients?name=eq.{name}"), status()),
+            "by a name",
+        ),
+        (
+            sql(format!(
+                "DELETE FROM visits WHERE patient_id IN (SELECT id FROM patients WHERE name = '{name}')"
+            )),
+            "by a name",
+        ),
+        (
+            sql(format!(
+                "DELETE FROM visits WHERE status = 'order sent' AND '{visit}' < id"
+            )),
+            "range",
+        ),
+        (
+            patch("visits".to_owned(), json!({"patient_id": other})),
+            "another person",
+        ),
+        (
+            patch(format!("visits/{visit}"), json!({"belongs_to": other})),
+            "another person",
+        ),
+        (
+            (
+                "$clinic/visits/bulk-transfer".to_owned(),
+                json!({"id": visit, "to": other}),
+            ),
+            "another person",
+        ),
+        (
+            patch(format!("visits/{visit}"), json!([{"op": "remove", "path": "/note"}])),
+            "'note'",
+        ),
+        (
+            patch(format!("visits/{visit}"), json!({"values": {"note": "called"}})),
+            "removed a note",
+        ),
         (mutation("patientId: $v", other), "another person"),
         (mutation("note: $v", "called"), "removed a note"),
         (mutation("room: null", ""), "'room'"),
@@ -226,7 +265,7 @@ async fn a_write_selects_by_ids_and_is_checked_in_graphql_and_in_parts_of_sql() 
         (
             patch(
                 format!("visits/{visit}"),
-                json!({"set": format!("status = 'by {name}'")}),
+                json!({"table": "visits", "set": format!("status = 'by {name}'")}),
             ),
             "show unchanged",
         ),
@@ -239,6 +278,9 @@ async fn a_write_selects_by_ids_and_is_checked_in_graphql_and_in_parts_of_sql() 
         sql(format!("SELECT id FROM visits WHERE id > '{visit}'")),
         sql(format!(
             "UPDATE visits SET seen = now() + interval '30 days' WHERE id = '{visit}'"
+        )),
+        sql(format!(
+            "UPDATE visits SET note = note || 'unclear where {name} lives' WHERE patient_id = '{other}'"
         )),
         patch(format!("patients/{other}?name={name}"), status()),
     ] {

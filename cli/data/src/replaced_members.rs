@@ -273,9 +273,10 @@ fn find_incomplete_member<'v>(body: &'v Value, tokenizer: &Tokenizer) -> Option<
     let (operation, new_value) = (operation.as_deref(), body.member("value"));
     // A hidden single value may get a new one. But typed clients send null for each field that they have not seen.
     let is_lost = |name: &str, new_value: Option<&Value>| match loss_of(name, tokenizer) {
-        Some(Loss::Unknown) => {
-            new_value.is_some_and(|value| matches!(value, Value::Array(_) | Value::Null) || value.as_text() == Some(""))
-        }
+        Some(Loss::Unknown) => match new_value {
+            Some(value) => matches!(value, Value::Array(_) | Value::Null) || value.as_text() == Some(""),
+            None => tokenizer.rules().have_note_in(name),
+        },
         loss => loss.is_some(),
     };
     let member_in = |path: &'v str| {

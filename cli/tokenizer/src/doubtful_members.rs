@@ -35,6 +35,8 @@ const ORGANIZATIONS: [&str; 8] = [
 ];
 /// The words for people that such things have too.
 const PARTS_OF_THINGS: [&str; 5] = ["child", "children", "member", "parent", "partner"];
+/// The words for the things in a record that have a name and a diagnosis, as people do.
+const FINDINGS: [&str; 6] = ["cause", "concept", "finding", "icd", "indication", "reason"];
 /// The most people who share a visit. A longer list is that of a ward.
 const ATTENDEES_MAX: usize = 16;
 
@@ -153,6 +155,10 @@ impl Planner<'_> {
             place.has_certain_person
                 && may_be_other_person(place.name)
                 && !is_group(place.name)
+                && !(fields.has_name
+                    && field_words(place.name)
+                        .iter()
+                        .any(|word| FINDINGS.contains(&word.trim_end_matches('s'))))
                 && self.rules.record_forms.fit_only_person(&field_names(members).collect())
         };
         (self.keys.version() == KeyVersion::Two

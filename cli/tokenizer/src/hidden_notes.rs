@@ -1,9 +1,12 @@
 //! Remembers the records whose note was removed. A program would take that for empty, and replace it with its own text.
 
+use std::collections::BTreeSet;
+
 use crate::document::{MemberName, Part};
 use crate::envelopes::has_things;
 use crate::field_names::is_foreign_key;
 use crate::json::Value;
+use crate::keys::PersonToken;
 use crate::person_fields::{is_general_key, is_named_id, single_id};
 use crate::recent::Recent;
 use crate::rules::Kind;
@@ -15,8 +18,9 @@ const RECORDS_MAX: usize = 100_000;
 
 /// The keys of the latest records with notes, as they were shown.
 pub(crate) struct HiddenNotes {
-    /// Those whose note was removed when they were last shown. A record without a key has an empty one.
-    hidden: Recent<String, ()>,
+    /// Those whose note was removed when they were last shown. A record without a key has an empty one. Two tables can
+    /// have the same key, so each comes with the people of its records.
+    hidden: Recent<String, BTreeSet<Option<PersonToken>>>,
     shown: Recent<String, ()>,
 }
 
@@ -28,14 +32,22 @@ impl HiddenNotes {
         }
     }
 
-    fn remember(&mut self, key: &str, is_hidden: bool) {
-        let (own, other) = match is_hidden {
-            true => (&mut self.hidden, &mut self.shown),
-            false => (&mut self.shown, &mut self.hidden),
-        };
+    fn remember(&mut self, key: &str, owner: Option<PersonToken>, is_hidden: bool) {
         let (weight, key) = (1 + key.len() / 256, key.to_owned());
-        other.remove(&key);
-        own.insert(key, (), weight);
+        let mut owners = self.hidden.remove(&key).unwrap_or_default();
+        if is_hidden {
+            owners.insert(owner);
+            self.shown.remove(&key);
+        } else {
+            // The record may have been shown without its person before.
+            owners.remove(&owner);
+            owners.remove(&None);
+            self.shown.insert(key.clone(), (), weight);
+        }
+        if !owners.is_empty() {
+            let weight = weight + owners.len();
+            self.hidden.insert(key, owners, weight);
+        }
     }
 }
 
@@ -68,9 +80,11 @@ impl StandInWriter<'_> {
             key_among(|name| is_foreign_key(name) && name.get(..name.len() - "id".len()).is_some_and(has_things))
         });
         if key.is_some() || has_hidden_note {
-            self.tokenizer
-                .hidden_notes
-                .remember(key.unwrap_or_default(), has_hidden_note);
+            self.tokenizer.hidden_notes.remember(
+                key.unwrap_or_default(),
+                self.owners.first().copied(),
+                has_hidden_note,
+            );
         }
     }
 }
@@ -79,8 +93,8 @@ impl Tokenizer {
     /// Returns whether a write that has these `keys` may select a record whose note the program has not seen.
     pub fn may_select_hidden_note(&self, keys: &[&str]) -> bool {
         let HiddenNotes { hidden, shown } = &self.hidden_notes;
-        let has_any =
-            |records: &Recent<String, ()>| keys.iter().any(|key| !key.is_empty() && records.get(*key).is_some());
-        has_any(hidden) || !has_any(shown) && hidden.iter().next().is_some()
+        let keys = || keys.iter().filter(|key| !key.is_empty());
+        keys().any(|key| hidden.get(*key).is_some())
+            || hidden.iter().next().is_some() && !keys().any(|key| shown.get(*key).is_some())
     }
 }

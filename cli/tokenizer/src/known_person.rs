@@ -113,7 +113,7 @@ impl KnownPerson {
         if !entry.1.contains(char::is_alphanumeric) || self.values.contains(&entry) {
             return false;
         }
-        if is_placeholder(&entry.1, class == ValueClass::Name) || ["N/A", "NMN", "NMI"].contains(&value) {
+        if is_placeholder(&entry.1, class == ValueClass::Name) || ["N/A", "NMN", "NMI", "NaT"].contains(&value) {
             return false;
         }
         self.has_lost_name |= class == ValueClass::Name && has_lost_letter(value);

@@ -10,8 +10,8 @@ use crate::keys::{Person, PersonToken};
 use crate::known_person::{KnownPerson, NAME_WORDS_MAX, VALUE_CHARS_MIN, is_code_or_date, is_initial};
 use crate::name_matches::{
     continued_names, divided_forms, find_cut_value, find_single_characters, find_with_other_punctuation,
-    find_with_umlauts, is_single_character, joins_two_names, last_word_of_preview, remove_negations,
-    retain_initials_of, split_at_fields, without_middle_names, without_overlaps,
+    find_with_umlauts, has_form_of_address, is_single_character, joins_two_names, last_word_of_preview,
+    remove_negations, retain_initials_of, split_at_fields, without_middle_names, without_overlaps,
 };
 use crate::nearby_values::BirthdayIndex;
 use crate::numbers::find_regrouped;
@@ -313,22 +313,24 @@ impl KnownValues {
                 false => find(value, *class, &mut others),
             }
         }
-        let divided_names = known
-            .names()
-            .filter(|_| !text.is_ascii())
-            .take(NAME_WORDS_MAX)
-            .flat_map(|name| divided_forms(name, text));
-        let divided_names: Vec<_> = divided_names.map(|name| (ValueClass::Name, name)).collect();
+        // Where such a name divides is a guess, and one character alone is more often a word such as "high" or "not".
+        let whole_names = known.names().filter(|_| !text.is_ascii()).take(NAME_WORDS_MAX);
+        for name in whole_names.flat_map(|name| divided_forms(name, text)) {
+            name.split(' ')
+                .filter(|part| !is_single_character(part))
+                .for_each(|part| find(part, ValueClass::Name, &mut names));
+            let ranges = find_single_characters(&name, &[], text).filter(|range| has_form_of_address(text, range));
+            names.extend(ranges.map(|range| Finding::new(range, known.replacement(ValueClass::Name))));
+        }
         let parts = known
             .names()
-            .chain(divided_names.iter().map(|(_, name)| name.as_str()))
             .filter(|_| !text.is_ascii())
             .flat_map(|name| name.split([' ', ',', '^']));
         let unspaced_names: Vec<&str> = parts
             .filter(|part| part.contains(is_unspaced))
             .take(NAME_WORDS_MAX)
             .collect();
-        for (class, value) in known.values.iter().chain(&divided_names) {
+        for (class, value) in &known.values {
             let is_name = |word: &&str| {
                 let is_amount = word.len() < VALUE_CHARS_MIN && word.bytes().all(|byte| byte.is_ascii_digit());
                 !is_amount

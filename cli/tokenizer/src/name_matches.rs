@@ -182,6 +182,7 @@ pub(crate) fn divided_forms(name: &str, text: &str) -> Vec<String> {
         _ if !is_whole_name => &[],
         3 if text.contains(is_kana) => &[1, 2],
         3 => &[1],
+        4 if text.contains(is_kana) => &[1, 2, 3],
         4 => &[2],
         5 | 6 => &[2, 3],
         _ => &[],
@@ -200,8 +201,6 @@ pub(crate) fn find_single_characters<'a>(
     names: &'a [&str],
     text: &'a str,
 ) -> impl Iterator<Item = Range<usize>> + 'a {
-    const ADDRESSES: &str = "さん さま くん ちゃん 様 氏 君 殿 先生 女士 小姐 太太 阿姨 大爷 大妈 奶奶 爷爷 叔叔 老师 医生 主任 患者 某 姓 씨 님 환자 선생";
-    const PREFIXES: &str = "老 小 姓 환자";
     /// What follows the subject or the object of a sentence.
     const PARTICLES: &str = "は が の を に と へ も から より 说 诉 自述 今日 今天";
     const KOREAN_PARTICLES: &str = "이 가 은 는 을 를 과 와 에게";
@@ -215,8 +214,7 @@ pub(crate) fn find_single_characters<'a>(
             .filter_map(|particle| after.strip_prefix(particle))
             .chain([after]);
         let begins_word = !before.ends_with(is_ideograph_or_syllable) || before.ends_with("患者");
-        precedes(ADDRESSES)
-            || PREFIXES.split(' ').any(|prefix| before.ends_with(prefix))
+        has_form_of_address(text, range)
             || names
                 .iter()
                 .any(|other| before.ends_with(other) || after.starts_with(other))
@@ -226,6 +224,14 @@ pub(crate) fn find_single_characters<'a>(
         .map(|(start, part)| start..start + part.len())
         .filter(is_name)
         .take(REPLACEMENTS_MAX + 1)
+}
+
+/// Returns whether a word such as "Mr" in Chinese, Japanese or Korean touches the character at `range`.
+pub(crate) fn has_form_of_address(text: &str, range: &Range<usize>) -> bool {
+    const ADDRESSES: &str = "さん さま くん ちゃん 様 氏 君 殿 先生 女士 小姐 太太 阿姨 大爷 大妈 奶奶 爷爷 叔叔 老师 医生 主任 患者 某 姓 씨 님 환자 선생";
+    const PREFIXES: &str = "老 小 姓 환자";
+    ADDRESSES.split(' ').any(|word| text[range.end..].starts_with(word))
+        || PREFIXES.split(' ').any(|prefix| text[..range.start].ends_with(prefix))
 }
 
 /// Returns the last word of `text`, if that may be the beginning of a name at which a preview was cut off. After

@@ -21,16 +21,13 @@ const YEARS: Range<i32> = 1960..2060;
 const MONTH: &str = "(?:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]{0,6}";
 /// What stands between the two ends of a period, or between the days of a list.
 const CONNECTIVE: &str = " ?(?:[-–—/&]|to|and|or|through|thru|until|till|bis) ?(?:the )?";
-/// The words after which a number is a day, apart from verbs.
+/// The words after which a number is a day, apart from those like "admitted".
 const WORDS_BEFORE_DAY: &str = "after and appointment before between born by date due from of on or seen since the through till to until \
                                 visit mon tue wed thu fri sat sun";
 
-/// The verbs that a date follows. After others, such as "scored" and "weighed", the number may be a result.
-const EVENT_VERBS: &str = "administered admitted arrived assessed attended booked called cancelled checked collected commenced completed \
-                           confirmed created dated delivered diagnosed died discharged discontinued evaluated examined expired \
-                           hospitalised hospitalized implanted initiated inserted issued obtained operated ordered performed planned \
-                           prescribed presented received recorded referred removed reported resolved returned reviewed scheduled \
-                           screened signed started stopped tested transferred treated updated vaccinated visited";
+/// The verbs after which a number is more likely a result.
+const RESULT_VERBS: &str = "averaged consumed counted gained graded measured needed peaked rated reached required scored showed \
+                            smoked staged totaled totalled used walked weighed";
 
 /// A date in a note.
 pub(crate) struct NoteDate {
@@ -126,11 +123,9 @@ pub(crate) fn find_note_dates(text: &str, rules: &Rules, count_max: usize) -> Ve
         let after = text.get(date.range.end..next_start).unwrap_or_default();
         previous_end = date.range.end;
         let continues_list = ["", ",", "and", ", and"].contains(&before.trim());
-        // In "1. March 2019 stroke", the number may be that of an item.
-        let has_point = |month_start: usize| text[date.range.start..month_start].contains('.');
-        let line_start = last_bytes(&text[..date.range.start]).trim_end_matches(' ');
-        let may_be_item =
-            date.month_start.is_some_and(has_point) && (line_start.is_empty() || line_start.ends_with('\n'));
+        let may_be_item = date
+            .month_start
+            .is_some_and(|end| is_number_of_item(text, date.range.start..end));
         follows_result = may_be_item
             || date.month_start.is_some()
                 && if continues_list {
@@ -276,7 +271,7 @@ fn is_part_of_word(text: &str, range: Range<usize>) -> bool {
 
 /// Returns whether a `date` with dots may be a version, to judge by its form or by the text `before` it.
 fn may_be_version(before: &str, date: &str) -> bool {
-    const WORDS: &str = "app build driver firmware patch release rev revision software update v ver version";
+    const WORDS: &str = "app build driver firmware fw patch release rev revision software sw update v ver version";
     let before = before.trim_end_matches([' ', ':', '.']);
     let word = before
         .rsplit(|sign: char| !sign.is_alphabetic())
@@ -295,17 +290,20 @@ fn may_be_version(before: &str, date: &str) -> bool {
 }
 
 /// Returns the length of the time with an offset that begins the text `after` a date. Summer time would reveal the shift.
-/// In `06:00 +1200 mL` and `08:00:00-10:30`, the last number is no offset.
 pub(crate) fn length_of_time_with_offset(after: &str) -> usize {
     static TIME: LazyLock<Regex> = LazyLock::new(|| {
-        let (hours, minutes) = (r"(?:0\d|1[0-4])", "[034][05]");
-        let sign = r"(?::\d\d)? ?(?:GMT|UTC)[+-]|:\d\d(?: [+-]|\+)";
-        crate::compile(&format!(
-            r"(?-u)^,? \d\d?:\d\d(?:(?:{sign}){hours}:?|:\d\d-{hours}){minutes}\b"
-        ))
+        crate::compile(r"(?-u)^,? (\d\d?):\d\d((?::\d\d)?)( ?(?:GMT|UTC)?[+-])(0\d|1[0-4])(:?)[034][05]\b")
     });
-    let time = TIME.find(after).filter(|time| !starts_with_unit(&after[time.end()..]));
-    time.map_or(0, |time| time.end())
+    let Some((time, [hour, seconds, sign, offset_hours, colon])) = TIME.captures(after).map(|parts| parts.extract())
+    else {
+        return 0;
+    };
+    let is_later = offset_hours.parse::<u8>().ok() >= hour.parse().ok();
+    // These are like `08:00:00-10:30` and `06:00 +1200 mL`.
+    let may_be_range = sign == "-" && (seconds.is_empty() || !colon.is_empty() && is_later);
+    let may_be_amount = starts_with_unit(&after[time.len()..])
+        || seconds.is_empty() && colon.is_empty() && !offset_hours.starts_with('0') && !sign.contains('T');
+    if may_be_range || may_be_amount { 0 } else { time.len() }
 }
 
 /// Returns whether the ISO date at `range` is one end of a period whose other end has no year, and so would not move.
@@ -358,6 +356,23 @@ fn may_introduce_result(before: &str) -> bool {
         || CHANGE.is_match(before)
 }
 
+/// Returns whether `range` may be the number of an item in a list, as in "1. March 2019 stroke".
+fn is_number_of_item(text: &str, range: Range<usize>) -> bool {
+    const LIST_BYTES_MAX: usize = 2_000;
+    let before = &text[text.ceil_char_boundary(range.start.saturating_sub(LIST_BYTES_MAX))..range.start];
+    let number = text[range]
+        .trim_end()
+        .strip_suffix('.')
+        .and_then(|number| number.parse::<u8>().ok());
+    let follows_item = |previous: u8| {
+        before
+            .lines()
+            .any(|line| line.trim_start().starts_with(&format!("{previous}. ")))
+    };
+    before.rsplit('\n').next().is_some_and(|line| line.trim().is_empty())
+        && number.is_some_and(|number| number == 1 || follows_item(number.saturating_sub(1)))
+}
+
 /// Returns whether a number after the text `before` it is a day, and no stage or result.
 fn introduces_day(before: &str) -> bool {
     // In "7,9" and "C5,6", the comma joins two numbers.
@@ -376,9 +391,7 @@ fn introduces_day(before: &str) -> bool {
     let is_listed = WORDS_BEFORE_DAY.split(' ').any(|other| other == word);
     before.ends_with(['.', ',', ';', '(', '[', '\n'])
         || is_listed
-        || EVENT_VERBS
-            .split(' ')
-            .any(|verb| word.strip_prefix("re").unwrap_or(&word) == verb || word == verb)
+        || word.len() > "bed".len() && word.ends_with("ed") && !RESULT_VERBS.split(' ').any(|verb| verb == word)
         || word.len() > "day".len() && word.ends_with("day")
 }
 

@@ -1,6 +1,10 @@
 //! The words that fields for personal values can have, although they identify nobody. Replacing them would damage notes.
 
+use std::borrow::Cow;
 use std::ops::Range;
+use std::sync::LazyLock;
+
+use regex::Regex;
 
 use crate::text::{is_unspaced, words};
 
@@ -286,28 +290,29 @@ pub(crate) fn may_be_negation(text: &str, range: Range<usize>) -> bool {
 
 /// Returns whether a folded `name` has more than initials, titles and numbers, and than what programs make of two missing parts, as in `NA NA`.
 pub(crate) fn has_word_of_name(name: &str) -> bool {
-    const MARKERS: &str = "array empty encrypted error false hidden masked missing na nan nat nil none nothing null object private \
+    const MARKERS: &str = "array empty encrypted error false hidden masked missing na nan nil none nothing null object private \
                            protected restricted suppressed true undefined";
     let is_marker = |word: &str| {
         MARKERS.split(' ').any(|marker| marker == word) || TITLES.contains(&word) || !word.contains(char::is_alphabetic)
     };
-    // These are like an email address, `#REF!`, `Ko****` and `[binary data]`. A list of names has commas or quotation marks.
+    // These are like an email address, `#REF!` and `System.Object []`.
     let is_other_value = name.contains('@') && !name.contains(' ')
         || name.starts_with(['#', '=', '<', '$'])
-        || is_masked(name)
-        || name
-            .strip_prefix(['[', '('])
-            .and_then(|rest| rest.strip_suffix([']', ')']))
-            .is_some_and(|inside| !inside.contains([',', '"', '\'', '[', '(']))
+        || name.starts_with("system.")
         || is_encoded(name);
-    !is_other_value && (name == "na" || name.contains(is_unspaced) || !words(name).all(is_marker))
+    without_remarks(name).is_some_and(|name| {
+        !is_other_value && (name == "na" || name.contains(is_unspaced) || !words(&name).all(is_marker))
+    })
 }
 
-/// Returns whether asterisks stand for letters of `name`, unlike those of Markdown, which come in pairs around words.
-fn is_masked(name: &str) -> bool {
-    name.split_once("**").is_some_and(|(before, after)| {
-        before.ends_with(char::is_alphabetic) || !after.starts_with(char::is_alphabetic) || !after.contains("**")
-    })
+/// Returns `name` without remarks such as `(deceased)`, `[binary data]` and `**VIP**`, unless asterisks mask its letters.
+fn without_remarks(name: &str) -> Option<Cow<'_, str>> {
+    static REMARK: LazyLock<Regex> =
+        LazyLock::new(|| crate::compile(r#"\[[^\[\],"']*\]|\((?:[^(),"']|\([^()]*\))*\)|(?:^| )\*\*[^* ]+\*\*"#));
+    match name.contains(['[', '(', '*']) {
+        true => Some(REMARK.replace_all(name, " ")).filter(|rest| !rest.contains("**")),
+        false => Some(name.into()),
+    }
 }
 
 /// Returns whether `text` is like a hash or a ciphertext, whose digits alternate with letters.

@@ -25,7 +25,7 @@ use crate::person_ids::{has_thousands, id_in_link, ids_in_cell, ids_without_qual
 use crate::place::Place;
 use crate::planner::{Planner, type_name};
 use crate::record_forms::{FormVerdict, field_names, has_grouped_identity};
-use crate::rules::{Kind, Rule};
+use crate::rules::{Kind, Rule, normalize};
 
 /// The people of an object or a row.
 #[derive(Default)]
@@ -546,12 +546,21 @@ impl<'a> Planner<'a> {
 
     /// Returns the member such as `demographics` or `header` that has the id and the birthday of a document's only person.
     fn only_member_with_birthday<'v>(&mut self, members: &'v [(String, Value)]) -> Option<&'v (String, Value)> {
-        const MEMBERS_MAX: usize = 64;
+        const SECTIONS: [&str; 10] = [
+            "demographic",
+            "demographics",
+            "header",
+            "identity",
+            "personal",
+            "personaldata",
+            "personaldetails",
+            "personalinfo",
+            "profile",
+            "subject",
+        ];
         let mut people = members.iter().filter(|(name, value)| {
-            members.len() <= MEMBERS_MAX
-                && value.is_object()
-                && is_identifier(name)
-                && !(is_wrapper(name) || is_word_for_relative(name) || is_role_at_work(name))
+            value.is_object()
+                && SECTIONS.contains(&&*normalize(name))
                 && self
                     .person_fields_in(name, value)
                     .is_some_and(|fields| fields.has_birthday && fields.first_rule().is_some())

@@ -342,7 +342,11 @@ fn without_negation(text: &str, range: Range<usize>, version: KeyVersion) -> Ran
             && (word != "no" && word != "NO" || version == KeyVersion::Two && is_among(PLACES_AND_TIMES, domain))
     };
     match text[range.clone()].rsplit_once('.') {
-        Some((start, word)) if is_negation(start, word) && text[range.end..].starts_with([' ', ',']) => {
+        Some((start, word))
+            if is_negation(start, word)
+                && (text[range.end..].starts_with(' ')
+                    || version == KeyVersion::Two && text[range.end..].starts_with(',')) =>
+        {
             range.start..range.start + start.len()
         }
         _ => range,

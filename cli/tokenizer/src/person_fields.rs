@@ -643,12 +643,9 @@ fn embedded_person<'v>((name, _, value): Member<'v, '_>) -> Option<(&'v str, boo
         None => is_role_of_subject(member) && !has_own_ids(member) && *value != Value::Null,
     };
     let is_patient = member.eq_ignore_ascii_case("patient") && !(value.is_array() && has_id());
-    let has_name = || {
-        !has_id()
-            && fields
-                .iter()
-                .any(|(name, _)| personal_kind([name, ""]) == Some(Kind::Name))
-    };
+    // A customer with a plain name can be a company.
+    let is_name = |name: &str| personal_kind([name, ""]) == Some(Kind::Name) && (is_patient || !is_plain_name(name));
+    let has_name = || !has_id() && fields.iter().any(|(name, _)| is_name(name));
     (is_patient || member.len() <= NAME_BYTES_MAX && is_person() && !has_id()).then(|| (member, has_name()))
 }
 

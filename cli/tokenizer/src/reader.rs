@@ -379,9 +379,13 @@ impl RecordReader {
         };
         // Headings are written alike, in any language.
         let has_one_style = || {
-            let is_title =
-                |text: &String| text.starts_with(char::is_uppercase) && text.chars().skip(1).all(char::is_lowercase);
-            let is_plain = |text: &String| text.chars().all(|sign| sign.is_lowercase() || sign == '_');
+            // An id such as `user12` can be the only cell with a digit.
+            let has_digit = |text: &str| text.contains(char::is_numeric);
+            let allows_digits =
+                texts().filter(|text| has_digit(text)).count() > 1 || !table.ids_in(&row.cells).any(has_digit);
+            let is_small = |sign: char| sign.is_lowercase() || allows_digits && sign.is_ascii_digit();
+            let is_title = |text: &String| text.starts_with(char::is_uppercase) && text.chars().skip(1).all(is_small);
+            let is_plain = |text: &String| text.chars().all(|sign| is_small(sign) || sign == '_');
             self.expects_unknown_headers && row.cells.len() > 2 && (texts().all(is_title) || texts().all(is_plain))
         };
         let follows_empty_row = std::mem::take(&mut self.follows_empty_row);

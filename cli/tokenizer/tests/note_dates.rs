@@ -76,6 +76,7 @@ fn a_date_in_a_note_moves_in_any_usual_format_or_is_removed() {
             "1. March 2019 stroke\n2. May 2020 MI",
             "1. [removed] stroke\n2. [removed] MI",
         ),
+        ("", "Intubated 4 March 2026 10:00 +0100", "Intubated DAY 09:00 +0000"),
         ("", "4.3.2026 ng tube", "DAY ng tube"),
         (
             "",

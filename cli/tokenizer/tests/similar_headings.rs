@@ -19,6 +19,9 @@ fn a_second_header_is_noticed_although_a_heading_has_a_digit() {
         let result = Run::new(FIELDS).stream(table.as_bytes(), None, 64);
         assert!(matches!(result, Err(Error::OtherHeader(3))), "{header}");
     }
+    let table = b"id,name,code\n1,Ann,B20\nKode,Navn1,Felt1\n2,6.5,Lee\n";
+    let result = Run::with_keys(rules(FIELDS), false, KeyVersion::Two).stream(table, None, 64);
+    assert!(matches!(result, Err(Error::OtherHeader(3))));
     for record in [
         "P2,Main Street,ID",
         "bray,Ismail10,ID",

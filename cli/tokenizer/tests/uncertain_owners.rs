@@ -275,6 +275,9 @@ fn a_mask_or_a_hash_in_place_of_a_name_does_not_let_notes_pass() {
         ("[binary data]", false),
         ("(not given)", false),
         ("missing", false),
+        ("**REDACTED**", false),
+        ("[binary data (12 bytes)]", false),
+        ("Ann K*******", false),
         ("Ko******", false),
         ("5d41402abc4b2a76b9719d911017c592", false),
         ("S293YWxza2kgQW5uYQ==", false),
@@ -296,4 +299,16 @@ fn a_note_loses_a_postal_code_that_its_field_writes_differently() {
         let shown = Run::new("id=person; name=name; zip=alias; note=text").json(&record);
         assert_eq!(blank(shown["note"].as_str().unwrap()), "lives in _", "{zip}");
     }
+}
+
+#[test]
+fn the_maxima_of_several_rows_are_nobodys_record() {
+    let mut run = Run::with_keys(
+        rules("id=person; patient_id=person; name=name; note=text; code=keep"),
+        false,
+        KeyVersion::Two,
+    );
+    run.json(&json!({"id": 3, "name": "Carla Mendes"}));
+    let group = json!({"code": "B20", "_max": {"patient_id": 3, "note": "Bruno Okafor came"}});
+    assert_eq!(run.json(&group), json!({"code": "B20"}));
 }

@@ -42,10 +42,9 @@ pub use sql_writes::is_sql_write;
 pub(crate) use sql_writes::{StoredValue, has_syntax_of_storing, resembles_storing, stored_values};
 pub use statements::has_parameters;
 pub(crate) use statements::{
-    assignments, bound_values, compile, is_graphql_request, may_have_statement, where_clause, with_bound_values,
-    without_comments,
+    assignments, bound_values, compile, is_graphql_request, may_have_statement, with_bound_values, without_comments,
 };
-use statements::{in_statement, only_table};
+use statements::{in_statement, only_table, where_clause};
 
 /// The maximum number of people that one request may name.
 pub(crate) const PEOPLE_MAX: usize = 1_000;

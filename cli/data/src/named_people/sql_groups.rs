@@ -35,10 +35,7 @@ impl Visitor for Groups<'_> {
     fn pre_visit_select(&mut self, select: &Select) -> ControlFlow<()> {
         // A figure under the name of a person field is nobody's id.
         let is_false_id = |(item, alias): (&Expr, &str)| {
-            self.rules.name_person(alias)
-                && !self.rules.is_own_key(alias)
-                && call_in(item)
-                    .is_some_and(|(name, _)| ["avg", "count", "rank", "row_number", "sum"].contains(&&*name))
+            self.rules.name_person(alias) && !self.rules.is_own_key(alias) && is_figure(item)
         };
         if select.projection.iter().filter_map(expression_of).any(is_false_id) {
             return ControlFlow::Break(());
@@ -61,11 +58,11 @@ impl Visitor for Groups<'_> {
                         .is_some_and(|window| window.partition_by.iter().any(|key| self.is_key(key, select))),
                     None => is_aggregate(&name) && !is_grouped,
                 };
-                // `count(note)` and `row_number()` return no text.
                 let has_note = || {
-                    name != "count"
+                    !is_figure(expr)
                         && arguments
                             .iter()
+                            .filter(|argument| !is_figure(argument))
                             .any(|argument| self.rules.have_note_in(alias) || self.has_note(argument))
                 };
                 match has_several_people && has_note() {
@@ -174,13 +171,43 @@ fn tables_of<'s>(column: &'s Expr, select: &'s Select) -> impl Iterator<Item = &
     })
 }
 
+/// Returns the part of `window` that has its partition.
 fn specification_of<'s>(window: &'s WindowType, select: &'s Select) -> Option<&'s WindowSpec> {
-    match window {
-        WindowType::WindowSpec(specification) => Some(specification),
-        WindowType::NamedWindow(name) => match &select.named_window.iter().find(|named| named.0 == *name)?.1 {
-            NamedWindowExpr::WindowSpec(specification) => Some(specification),
-            NamedWindowExpr::NamedWindow(_) => None,
-        },
+    let name = match window {
+        WindowType::WindowSpec(WindowSpec {
+            window_name: Some(name),
+            ..
+        })
+        | WindowType::NamedWindow(name) => name,
+        WindowType::WindowSpec(specification) => return Some(specification),
+    };
+    match &select
+        .named_window
+        .iter()
+        .find(|named| named.0.value.eq_ignore_ascii_case(&name.value))?
+        .1
+    {
+        NamedWindowExpr::WindowSpec(specification) => Some(specification),
+        NamedWindowExpr::NamedWindow(_) => None,
+    }
+}
+
+/// Returns whether `expr` is like `count(*)` or `length(note)`, and so returns neither a text nor an id.
+fn is_figure(expr: &Expr) -> bool {
+    const FUNCTIONS: [&str; 8] = [
+        "avg",
+        "char_length",
+        "count",
+        "len",
+        "length",
+        "rank",
+        "row_number",
+        "sum",
+    ];
+    match expr {
+        Expr::Cast { expr, .. } | Expr::Nested(expr) => is_figure(expr),
+        Expr::BinaryOp { left, right, .. } => is_figure(left) && matches!(**right, Expr::Value(_)),
+        call => call_in(call).is_some_and(|(name, _)| FUNCTIONS.contains(&&*name)),
     }
 }
 

@@ -409,6 +409,8 @@ mod tests {
             ),
             ("lag(note) over (order by day)", "group by id", true),
             ("count(*) as patient_id, code", "group by code", true),
+            ("cast(count(*) as integer) as patient_id, code", "group by code", true),
+            ("max(length(note))", "", false),
             ("max(note)", "where patient_id = 1 or ward = 2", true),
             ("max(note)", "where patient_id = 1 and ward = 2", false),
             ("max(note)", "group by substr(day, 1, 4), \"patient_id\"", false),

@@ -149,7 +149,7 @@ fn enclosing_field(before: &str) -> Option<&str> {
 }
 
 /// Returns the range of the conditions of an SQL statement.
-pub(crate) fn where_clause(statement: &str) -> Option<Range<usize>> {
+pub(super) fn where_clause(statement: &str) -> Option<Range<usize>> {
     static CLAUSE: LazyLock<Regex> =
         LazyLock::new(|| compile(r"(?is)\bwhere\b(.*?)(?:\b(?:group|order|having|limit|window|returning)\b|$)"));
     Some(CLAUSE.captures(statement)?.get(1)?.range())

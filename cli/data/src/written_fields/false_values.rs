@@ -1,9 +1,12 @@
 //! Notes the dates and the numbers that a write stores. Either may be a stand-in that does not turn back.
 
+use std::sync::LazyLock;
+
+use regex::Regex;
 use symbolon_tokenizer::json::Value;
 
 use super::{FieldChecker, TYPE_WRAPPERS};
-use crate::named_people::StoredValue;
+use crate::named_people::{StoredValue, compile};
 use crate::written_dates::{DatePlace, dates_in_parts};
 
 impl FieldChecker<'_> {
@@ -42,11 +45,11 @@ impl FieldChecker<'_> {
         }
     }
 
-    /// Notes a `text` that a statement gives to a `field` for dates, even in an unknown format. With fewer digits, it is more
-    /// likely a part of a computation, as in `now() + interval '30 days'`.
+    /// Notes a `text` that a statement gives to a `field` for dates, if it is like a date in an unknown format. Any other number
+    /// is more likely a part of a computation, as in `now() + interval '30 days'`.
     pub(super) fn note_unreadable_date(&mut self, field: &str, text: &str) {
-        const DIGITS_MIN: usize = 4;
-        if text.matches(char::is_numeric).count() >= DIGITS_MIN && !self.is_in_read && !self.may_be_search {
+        static DATE: LazyLock<Regex> = LazyLock::new(|| compile(r#"^["']?(?:[0-9]+(?:[-./ ]+[0-9]+){2}|[0-9]{6})"#));
+        if !self.is_in_read && !self.may_be_search && DATE.is_match(text) {
             let place = DatePlace {
                 parents: &[],
                 field,

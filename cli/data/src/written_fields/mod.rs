@@ -292,8 +292,10 @@ impl<'a> FieldChecker<'a> {
                     self.note_text(field, text.as_str(), is_paired);
                     if is_paired {
                         self.note_owner(field, text.as_str());
-                        self.note_replaced_note(field);
                         self.check_update_mask(text.as_str());
+                    }
+                    if !self.is_parameter && !may_have_statement(field) {
+                        self.note_replaced_note(field);
                     }
                     if is_paired && !self.is_in_read && !self.may_be_search {
                         let place = DatePlace {
@@ -370,7 +372,7 @@ impl<'a> FieldChecker<'a> {
                 });
                 let placeholders = statement.map(placeholder_names);
                 self.note_conditions(field, members);
-                self.note_ranges(members);
+                self.note_operators(members);
                 let (is_patch, patched_path) = (members.iter().any(|(name, _)| name == "path"), path_in_patch(members));
                 self.check_copies(members);
                 self.note_dates_in_parts(field, members);

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use symbolon_tokenizer::field_names::{
-    is_shared_by_people, is_word_for_patient, is_word_for_relative, precedes_person, refers_to_relative,
+    is_shared_by_people, is_word_for_patient, is_word_for_person, is_word_for_relative, refers_to_relative,
 };
 use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{PersonToken, Rules, field_words, is_second_id};
@@ -25,30 +25,21 @@ pub(super) enum Action {
 
 impl Action {
     pub(super) fn of_path(path: &str) -> Self {
-        const VERBS: [&str; 9] = [
-            "assign",
-            "clone",
-            "copy",
-            "duplicate",
-            "merge",
-            "move",
-            "reassign",
-            "relink",
-            "transfer",
-        ];
+        const VERBS: &str = "assign clone copy duplicate merge move reassign relink transfer";
+        /// These only describe such an action.
+        const NOUNS: &str = "check history log preview request requests search status";
         let segments: Vec<&str> = path.trim_end_matches('/').rsplit(['/', ':']).take(3).collect();
-        let is_move = |action: &str| match &*field_words(action) {
-            [verb, nouns @ ..] => {
-                VERBS.contains(&&**verb)
-                    && nouns
-                        .last()
-                        .is_none_or(|noun| has_things(noun) || is_word_for_patient(noun))
-            }
-            [] => false,
+        let is_move = |action: &str| {
+            let words = field_words(action);
+            let has = |list: &str| words.iter().any(|word| list.split(' ').any(|other| other == word));
+            has(VERBS) && !has(NOUNS) || has("change set switch") && has("customer owner patient subject")
         };
+        let has_other_people =
+            |action: &str| is_word_for_person(action) || ["attendees", "participants"].contains(&action);
         match *segments {
             [_, "relationships", _] | ["$ref", ..] => Self::Move,
             [action, ..] if is_move(action) => Self::Move,
+            [action, ..] if action.ends_with('s') && has_other_people(action) => Self::None,
             [_, key, name] if has_id(key) && has_things(name) && !is_shared_by_people(name) => Self::Unknown,
             _ => Self::None,
         }
@@ -88,7 +79,8 @@ impl OwnerChanges {
 impl FieldChecker<'_> {
     /// Notes a `text` that goes to `field`, if that says whose a record is.
     pub(super) fn note_owner(&mut self, field: &str, text: &str) {
-        if !self.may_change_owner() || self.is_in_bulk {
+        // An upsert has the fields for a new record under `create`.
+        if !self.may_change_owner() || self.is_in_bulk || self.path.iter().any(|name| name == "create") {
             return;
         }
         let is_change = self.found.may_update || self.action == Action::Move;
@@ -101,10 +93,14 @@ impl FieldChecker<'_> {
         let is_id = !text.is_empty() && text.chars().all(is_in_id);
         let has_owner = is_owner_field(field, rules) || is_patient(field) && !is_second_id(field) || is_reference;
         // APIs have many ways to set a relation, as with `Patient/…` or in an object with a `type` and an `id`.
-        // Under a name such as `referred_by`, a person is not the record's.
-        let may_be_owner = self.action == Action::Move
-            || text.to_ascii_lowercase().contains("patient")
-            || self.path.iter().map(String::as_str).chain([field]).any(may_have_owner);
+        let has_other_person = || {
+            self.path
+                .iter()
+                .map(String::as_str)
+                .chain([field])
+                .any(names_other_person)
+        };
+        let may_be_owner = self.action == Action::Move || is_change && !has_other_person();
         let may_be_relation = !text.contains([' ', ','])
             && (has_owner
                 || may_be_owner && (!rules.have_rule_for(field) || rules.is_own_key(field) || field == "reference"));
@@ -190,20 +186,10 @@ fn is_owner_field(field: &str, rules: &Rules) -> bool {
         && (!is_second_id(field) || rules.is_only_person_field(field) && !rules.name_person("id"))
 }
 
-/// Returns whether a member of this `name` can say whose its record is.
-fn may_have_owner(name: &str) -> bool {
-    let is_role = |word: &String| {
-        [
-            "beneficiary",
-            "for",
-            "owner",
-            "participant",
-            "relationships",
-            "resident",
-        ]
-        .contains(&&**word)
-    };
+/// Returns whether a member such as `referred_by` or `guarantor_id` has another person than its record's.
+fn names_other_person(name: &str) -> bool {
+    const ROLES: &str = "by companion donor duplicate guarantor merged recipient referrer referring with witness";
     field_words(name)
         .iter()
-        .any(|word| precedes_person(word) || is_role(word))
+        .any(|word| ROLES.split(' ').any(|role| role == word))
 }

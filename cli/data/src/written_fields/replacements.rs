@@ -80,9 +80,12 @@ impl FieldChecker<'_> {
             return;
         }
         self.found.has_whole_record |= fields == "*";
-        let mut names = fields.split(',').map(|path| last_name_in(path.trim()));
-        if let Some(name) = names.find(|name| loss_of(name, self.tokenizer).is_some() && !self.has_note(name)) {
-            self.found.incomplete_member.get_or_insert_with(|| name.to_owned());
+        for name in fields.split(',').map(|path| last_name_in(path.trim())) {
+            if self.has_note(name) {
+                self.note_replaced_note(name);
+            } else if loss_of(name, self.tokenizer).is_some() {
+                self.found.incomplete_member.get_or_insert_with(|| name.to_owned());
+            }
         }
     }
 

@@ -3,14 +3,15 @@
 
 use std::sync::LazyLock;
 
-use regex::Regex;
+use regex::{Captures, Regex};
+use symbolon_tokenizer::field_names::precedes_person;
 use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{field_words, find_tokens, is_name_token};
 
-use super::{FieldChecker, has_name_token};
-use crate::named_people::{compile, where_clause, without_comments};
+use super::FieldChecker;
+use crate::named_people::{compile, has_things, without_comments};
 use crate::replaced_members::has_id;
-use crate::write_scripts::names_in;
+use crate::write_conditions::widens_selection;
 
 /// The operators that compare by order.
 const ORDERINGS: [&str; 9] = ["between", "ge", "greater", "gt", "gte", "le", "less", "lt", "lte"];
@@ -20,9 +21,15 @@ const ORDERINGS: [&str; 9] = ["between", "ge", "greater", "gt", "gte", "le", "le
 pub(crate) struct Selection {
     /// Whether its path ends with a word such as `deleteMany`.
     is_deletion: bool,
+    /// Whether it ends with a word such as `visits` or `updateMany`, which reaches all records unless a key narrows it.
+    is_for_many: bool,
     has_condition: bool,
-    /// Whether the write has the key of a record, or selects by a person field.
-    has_key: bool,
+    /// Whether the path or a condition has the key of a record, or a person's id.
+    has_selecting_key: bool,
+    /// Whether a negation or an alternative reaches other records than that key's.
+    is_wide: bool,
+    /// Whether a key stands among the other values.
+    has_other_key: bool,
     /// Whether a condition has the token of a name or an address.
     has_name: bool,
     /// Whether one compares a stand-in by its order.
@@ -30,23 +37,27 @@ pub(crate) struct Selection {
 }
 
 impl Selection {
-    /// Returns whether only other fields than ids select the records, so that those can be anybody's.
+    /// Returns whether other fields than ids select the records, so that those can be anybody's.
     pub(crate) fn lacks_key(&self) -> bool {
-        self.has_condition && !self.has_key
+        self.is_wide || !self.has_selecting_key && (self.has_condition || self.is_for_many && !self.has_other_key)
     }
 
     /// Returns whether the write would reach its person's namesakes too.
     pub(crate) fn has_only_name(&self) -> bool {
-        self.has_name && !self.has_key
+        self.has_name && self.lacks_key()
     }
 
     /// Notes what the `path` of the write says.
     pub(super) fn add_path(&mut self, path: &str) {
-        let action = path.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
-        self.has_key |= path.split('/').any(has_id);
-        self.is_deletion |= field_words(action)
-            .iter()
-            .any(|word| ["delete", "destroy", "remove"].contains(&&**word));
+        let segments = || path.trim_end_matches('/').rsplit('/');
+        let action = segments().next().unwrap_or_default();
+        let has_word = |words: &[&str]| field_words(action).iter().any(|word| words.contains(&&**word));
+        // The clinic in `/clinics/7/patients` has many.
+        let is_key = |(id, name): (&str, &str)| has_id(id) && (has_things(name) || precedes_person(name));
+        self.has_selecting_key |= has_id(action) || segments().zip(segments().skip(1)).any(is_key);
+        self.is_deletion |= has_word(&["delete", "destroy", "remove"]);
+        self.is_for_many |=
+            has_word(&["all", "many"]) || path.starts_with('/') && action.ends_with('s') && has_things(action);
     }
 }
 
@@ -59,51 +70,64 @@ impl FieldChecker<'_> {
         if is_condition {
             return self.note_condition(text);
         }
-        let selects = self.is_in_condition || self.is_in_query;
-        let rules = self.tokenizer.rules();
         let names = || self.path.iter().flat_map(|name| name.split("__")).chain([field]);
-        let is_key = |name: &str| self.notes.is_key(name) || selects && rules.name_person(name) || name == "identifier";
-        let (has_key, has_rule) = (names().any(is_key), names().any(|name| rules.have_rule_for(name)));
-        let selection = &mut self.found.selection;
-        selection.has_key |= has_key;
-        // A query can also have options.
-        selection.has_condition |= self.is_in_condition || self.is_in_query && has_rule;
-        if selects {
-            selection.has_name |= has_name_token(&Value::text(text));
-            self.note_range_in(text);
+        if !self.is_in_condition && !self.is_in_query {
+            self.found.selection.has_other_key |= names().any(|name| self.notes.is_key(name));
+            return;
         }
+        let has_key = names().any(|name| self.selects_one_person(name));
+        // A query can also have options.
+        let has_condition = self.is_in_condition || names().any(|name| self.tokenizer.rules().have_rule_for(name));
+        self.found.selection.has_selecting_key |= has_key;
+        self.found.selection.has_condition |= has_condition;
+        self.note_stand_ins_in(text);
     }
 
-    /// Notes the `members` that are like `"$gt": STAND-IN` or `id__lt=STAND-IN`.
-    pub(super) fn note_ranges(&mut self, members: &[(String, Value)]) {
+    /// Notes the `members` of a condition that are like `"$gt": STAND-IN`, `id__lt=STAND-IN` or `id=neq.7`.
+    pub(super) fn note_operators(&mut self, members: &[(String, Value)]) {
+        if !(self.is_in_condition || self.is_in_query) || !self.changes_selected_records() {
+            return;
+        }
         let is_range = |(name, value): &(String, Value)| {
             let is_operator = |word: &String| ORDERINGS.contains(&&**word);
             (name.contains(['<', '>']) && name != "<>" || field_words(name).iter().rev().take(2).any(is_operator))
                 && self.has_stand_in(&value.to_json())
         };
-        let selects = (self.is_in_condition || self.is_in_query) && self.changes_selected_records();
-        self.found.selection.has_range |= selects && members.iter().any(is_range);
+        // Beside a key, `status=neq.done` only narrows the selection.
+        let widens_key = |member @ (name, _): &(String, Value)| {
+            let mut names = self.path.iter().map(String::as_str).chain(name.split("__"));
+            let is_alternative = ["not", "or"]
+                .iter()
+                .any(|word| name.trim_start_matches(['$', '_']).eq_ignore_ascii_case(word));
+            widens_selection(member) && (is_alternative || names.any(|name| self.selects_one_person(name)))
+        };
+        let (has_range, is_wide) = (members.iter().any(is_range), members.iter().any(widens_key));
+        self.found.selection.has_range |= has_range;
+        self.found.selection.is_wide |= is_wide;
     }
 
     /// Notes the conditions of `text`, if that is an `UPDATE` or a `DELETE` in SQL, or a mutation in GraphQL.
     pub(super) fn note_conditions_of_statement(&mut self, text: &str) {
         static WRITE: LazyLock<Regex> =
-            LazyLock::new(|| compile(r"(?i-u)(?:^|[;)])\s*(?:delete\s+from|update\s+(?u:\S+)(?:\s+\w+){0,2}\s+set)\s"));
-        static ARGUMENT: LazyLock<Regex> =
-            LazyLock::new(|| compile(r"(?-u)\b(?:where|filter)\s*:\s*\{((?u:[^{}]|\{[^{}]*\})*)"));
-        if self.restored.is_empty() {
+            LazyLock::new(|| compile(r"(?i)(?:^|[;)])\s*(?:delete|update)\s[^;]*?(?-u:\b)where(?-u:\b)([^;]*)"));
+        static ARGUMENT: LazyLock<Regex> = LazyLock::new(|| compile(r"(?-u:\b)(?:where|filter)\s*:\s*(\{)"));
+        if self.restored.is_empty() || self.is_in_read || self.may_be_search {
             return;
         }
-        let code = without_comments(text);
-        if let Some(write) = WRITE.find(&code) {
-            let rest = &code[write.start()..];
-            if let Some(clause) = where_clause(rest) {
-                self.note_condition(&rest[clause]);
-            }
-        } else if text.trim_start().starts_with("mutation") {
-            ARGUMENT
-                .captures_iter(text)
-                .for_each(|parts| self.note_condition(&parts[1]));
+        let statement = without_comments(text);
+        let is_mutation = statement.trim_start().starts_with("mutation");
+        let code = with_blank_strings(&statement, is_mutation);
+        let mut position = 0;
+        while let Some(clause) = if is_mutation { &ARGUMENT } else { &WRITE }
+            .captures_at(&code, position)
+            .and_then(|parts| parts.get(1))
+        {
+            position = if is_mutation {
+                end_of_object(&code, clause.start())
+            } else {
+                clause.end()
+            };
+            self.note_condition(&statement[clause.start()..position]);
         }
     }
 
@@ -114,23 +138,62 @@ impl FieldChecker<'_> {
             && !self.may_be_search
     }
 
-    fn note_condition(&mut self, condition: &str) {
-        if self.is_in_read || self.may_be_search {
-            return;
-        }
-        let has_key =
-            names_in(condition).any(|name| self.notes.is_key(name) || self.tokenizer.rules().name_person(name));
-        let selection = &mut self.found.selection;
-        selection.has_condition = true;
-        selection.has_key |= has_key;
-        selection.has_name |= find_tokens(condition).any(|range| is_name_token(&condition[range]));
-        self.note_range_in(condition);
+    /// Returns whether a value of the field `name` selects the records of only one person.
+    fn selects_one_person(&self, name: &str) -> bool {
+        self.notes.is_key(name) || self.tokenizer.rules().name_person(name) || name == "identifier"
     }
 
-    fn note_range_in(&mut self, condition: &str) {
-        static BOUND: LazyLock<Regex> = LazyLock::new(|| {
-            compile(r#"(?i-u)(?:(?:^|(?u:[^<=-]))[<>]=?|\bbetween|(?:\b|_)[gl](?:te?|e)[.:\s])\s*['"]?([\w-]+)"#)
+    fn note_condition(&mut self, condition: &str) {
+        static EQUALITY: LazyLock<Regex> = LazyLock::new(|| {
+            compile(
+                r#"(?i-u)(\w+)["`\]]?(?:\s*==?|\s+eq\s|\s+in\s*\(\s*['\d$?:]|\s*:\s*(?:["$\d]|\{\s*_?(?:eq|equals|in)\b))"#,
+            )
         });
-        self.found.selection.has_range |= BOUND.captures_iter(condition).any(|parts| self.has_stand_in(&parts[1]));
+        static ALTERNATIVE: LazyLock<Regex> = LazyLock::new(|| compile(r"(?i-u)\b_?or\b"));
+        static SUBQUERY: LazyLock<Regex> = LazyLock::new(|| compile(r"(?i-u)\(\s*select\b"));
+        // The keys in a subquery usually only join its tables.
+        let code = with_blank_strings(condition, false);
+        let code = SUBQUERY.split(&code).next().unwrap_or_default();
+        let has_key = EQUALITY
+            .captures_iter(code)
+            .any(|parts| self.selects_one_person(&parts[1]));
+        let selection = &mut self.found.selection;
+        selection.has_condition = true;
+        selection.has_selecting_key |= has_key;
+        selection.is_wide |= ALTERNATIVE.is_match(code);
+        self.note_stand_ins_in(condition);
     }
+
+    fn note_stand_ins_in(&mut self, condition: &str) {
+        static BOUNDS: LazyLock<[Regex; 2]> = LazyLock::new(|| {
+            [
+                r#"(?i-u)(?:(?:^|(?u:[^<=@#>-]))[<>]=?|\bbetween|(?:\b|_)[gl](?:te?|e)[.:\s])\s*['"]?([\w-]+)"#,
+                r#"(?-u)([\w-]+)['"]?\s*(?:<[\s=\w]|>)"#,
+            ]
+            .map(compile)
+        });
+        let mut bounds = BOUNDS.iter().flat_map(|bound| bound.captures_iter(condition));
+        self.found.selection.has_range |= bounds.any(|parts| self.has_stand_in(&parts[1]));
+        self.found.selection.has_name |= find_tokens(condition).any(|range| is_name_token(&condition[range]));
+    }
+}
+
+/// Returns `code` with spaces inside its strings, so that all offsets stay. GraphQL `has_double_quotes`.
+fn with_blank_strings(code: &str, has_double_quotes: bool) -> String {
+    static STRINGS: LazyLock<[Regex; 2]> = LazyLock::new(|| [r"'[^']*'", r#""(?:[^"\\]|\\.)*""#].map(compile));
+    let [single, double] = &*STRINGS;
+    let blank = |string: &Captures<'_>| format!("{0}{1}{0}", &string[0][..1], " ".repeat(string[0].len() - 2));
+    if has_double_quotes { double } else { single }
+        .replace_all(code, blank)
+        .into_owned()
+}
+
+/// Returns the offset after the object that begins at `start`.
+fn end_of_object(code: &str, start: usize) -> usize {
+    let mut depth = 0_usize;
+    let length = code[start..].bytes().position(|byte| {
+        depth = (depth + usize::from(byte == b'{')).saturating_sub(usize::from(byte == b'}'));
+        depth == 0
+    });
+    length.map_or(code.len(), |length| start + length + 1)
 }

@@ -114,7 +114,9 @@ impl FieldChecker<'_> {
         self.check_replaced_columns(stored.as_deref().unwrap_or_default());
         self.note_owners_in_sql(stored.as_deref().unwrap_or_default());
         self.found.has_whole_record |= is_replacing_statement(text);
-        self.note_conditions_of_statement(text);
+        if stored.is_some() || may_have_statement(field) {
+            self.note_conditions_of_statement(text);
+        }
         for value in stored.iter().flatten().filter(|_| has_values) {
             let text = value.literals.join(" ");
             if value.has_placeholder || self.has_stand_in(&text) {
@@ -212,9 +214,10 @@ impl FieldChecker<'_> {
     }
 }
 
-/// Returns the statement that a tool makes of arguments such as `set` and `where`, or `columns` and `values`.
+/// Returns the statement that a tool makes of a `table` and arguments such as `set` and `where`, or `columns` and `values`.
 fn assembled_statement(arguments: &Value) -> Option<String> {
     let text = |names: &[&str]| names.iter().find_map(|name| arguments.member(name)?.as_text());
+    text(&["table", "table_name", "tableName"])?;
     if let Some(assignments) =
         text(&["set", "set_clause", "setClause", "updates", "assignments"]).filter(|text| text.contains('='))
     {

@@ -59,9 +59,15 @@ impl Rules {
             ids.any(|(_, id)| single_id(id).is_some_and(is_person_id))
         });
         let has_figures = LazyCell::new(|| is_aggregate(place, members, version));
+        let has_several_people = LazyCell::new(|| {
+            members
+                .iter()
+                .any(|(name, _)| self.name_person(name) && !is_named_id(name))
+        });
         for ((name, value), rule) in members.iter().zip(rules) {
             rule.take_if(|rule| match place.person.map(|_| place.name) {
-                _ if rule.names_person() && *has_figures => true,
+                // Each of its values can be from another row.
+                _ if *has_figures && (rule.names_person() || !rule.keeps_values() && *has_several_people) => true,
                 _ if is_counter(name, value) => version == KeyVersion::Two && rule.names_person() && *has_own_id,
                 // An insurance with an id of its own is a plan, whose code is not the person's.
                 Some(parent) if name == "code" && is_kept_by_accident(&format!("{}.code", stem_of(parent)), rule) => {
@@ -88,7 +94,8 @@ impl Rules {
     }
 }
 
-/// Returns whether the object at `place` is such a member, and has only numbers among its `members`.
+/// Returns whether the object at `place` is such a member. Without Prisma's underscore, it must have only numbers among
+/// its `members`.
 pub(crate) fn is_aggregate(place: Place<'_>, members: &[(String, Value)], version: KeyVersion) -> bool {
     let is_figure = |(_, value): &(String, Value)| match value {
         Value::Scalar(figure) => is_number(figure.as_str()),
@@ -97,5 +104,5 @@ pub(crate) fn is_aggregate(place: Place<'_>, members: &[(String, Value)], versio
     version == KeyVersion::Two
         && !place.is_item
         && AGGREGATES.iter().any(|other| other.eq_ignore_ascii_case(place.name))
-        && members.iter().all(is_figure)
+        && (place.name.starts_with('_') || members.iter().all(is_figure))
 }

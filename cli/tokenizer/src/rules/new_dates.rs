@@ -13,6 +13,7 @@ use time::{Date, Duration, OffsetDateTime};
 use super::{Kind, Rules, is_listed};
 use crate::dates::{Shift, day_of, ticks_per_day};
 use crate::note_dates::dates_with_month_names;
+use crate::units::starts_with_unit;
 
 /// The formats that a program may use although no rule states them.
 const AMBIGUOUS_FORMATS: [&str; 5] = ["MM/DD/YYYY", "DD/MM/YYYY", "MM-DD-YYYY", "DD-MM-YYYY", "MM.DD.YYYY"];
@@ -72,6 +73,7 @@ impl Rules {
         dates.extend(
             NUMBERS
                 .find_iter(text)
+                .filter(|date| !date.as_str().contains(". ") || !may_be_sentences(date.as_str(), &text[date.end()..]))
                 .flat_map(|date| self.readings_of(date.start(), &date.as_str().replace(' ', ""))),
         );
         dates.sort_by_key(|date| date.start);
@@ -151,6 +153,12 @@ fn dates_in_other_orders(text: &str) -> impl Iterator<Item = WrittenDate> {
         })
 }
 
+/// Returns whether the points in a `date` may end sentences, as in "in 2019. 2. 3 stents" and "to 10. 2. 2000 IU".
+fn may_be_sentences(date: &str, after: &str) -> bool {
+    let begins_with_year = date.find('.') == Some("YYYY".len());
+    starts_with_unit(after) || begins_with_year && date.len() < "YYYY. MM. DD".len() && !after.starts_with('.')
+}
+
 /// Returns the format that an `integer` in a field for dates most likely has.
 fn format_of_integer(integer: i64) -> Option<&'static str> {
     match integer.unsigned_abs() {
@@ -214,6 +222,7 @@ mod tests {
                 "2. 3. 2026, then 2026. 03. 04., then 2026 Mar 5",
                 "2026-03-02 2026-03-04 2026-03-05",
             ),
+            ("note", "1. MI in 2019. 2. 3 stents, titrate to 10. 2. 2000 IU", ""),
             ("code", "2026", ""),
             ("code", "E11.9 1.2.3 123-45-6789 10.0.0.1 1-0-1", ""),
         ] {
