@@ -10,6 +10,7 @@ use time::{Date, Month, OffsetDateTime};
 use crate::keys::{KeyVersion, Person};
 use crate::notices::NoticeKind;
 use crate::time_of_day::{is_precise, is_time_of_day, minutes_in_utc, with_neutral_offset};
+use crate::units::{starts_with_short_unit, starts_with_unit};
 
 const ISO_FORMAT: &str = "YYYY-MM-DD";
 /// The formats that are always accepted, because they cannot be mistaken for another.
@@ -252,11 +253,15 @@ pub(crate) fn find_all_iso_dates(text: &str) -> impl Iterator<Item = (Range<usiz
             r"|T\d\d:\d\d(?::\d\d(?:\.\d{1,9})?)?(?:Z|[+-]\d\d:?\d\d)?)?"
         ))
     });
-    // `22:00:00-06:00:00` is a range after all.
+    // `22:00:00-06:00:00` is a range after all, and `06:00:00 +1200 mL` has an amount.
     let without_range = |date: regex::Match<'_>| {
-        let rest = text[date.end()..].strip_prefix([':', '-']).unwrap_or_default();
-        match date.as_str().contains(' ') && rest.starts_with(char::is_alphanumeric) {
-            true => date.start()..date.start() + "2026-03-01".len(),
+        let (day, after) = (date.start()..date.start() + "2026-03-01".len(), &text[date.end()..]);
+        let has_offset = text[day.end..date.end()].contains(['+', '-']);
+        let rest = after.strip_prefix([':', '-']).unwrap_or_default();
+        let is_range = rest.starts_with(char::is_alphanumeric)
+            && (date.as_str().contains(' ') || has_offset && after.starts_with(':'));
+        match is_range || has_offset && (starts_with_unit(after) || starts_with_short_unit(after)) {
+            true => day,
             false => date.range(),
         }
     };

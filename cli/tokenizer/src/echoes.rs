@@ -4,10 +4,13 @@
 //! for only in the response to its request, or if that could store it, also later in its exact spelling. Outside its
 //! person's records, such a later match is removed with its whole field, because a stand-in could change the meaning.
 
+use std::cell::LazyCell;
+use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::{Arc, Weak};
 
 use crate::json::is_number;
+use crate::name_matches::joins_two_names;
 use crate::numbers::digits_of;
 use crate::rules::Kind;
 use crate::text::{Finding, FoldedText, Replacement, continues_word, fold, widen};
@@ -108,6 +111,45 @@ fn with_rest_of_words(text: &str, range: Range<usize>) -> Range<usize> {
     let value = &text[range.clone()];
     let before = length_of_rest(value.chars().next(), &mut text[..range.start].chars().rev());
     range.start - before..range.end + length_of_rest(value.chars().next_back(), &mut text[range.end..].chars())
+}
+
+/// Corrects the `echoes` such as "Lee, Bob" in "Ann Lee, Bob Lee", which would make one person of two. They are dropped if
+/// `others` have found both names, and otherwise get a token that is nobody's.
+pub(crate) fn without_joined_names(text: &str, mut echoes: Vec<Finding>, others: &[Finding]) -> Vec<Finding> {
+    // The caller must learn that the search has stopped at the limit.
+    if echoes.len() > REPLACEMENTS_MAX {
+        return echoes;
+    }
+    let starts_by_end = LazyCell::new(|| {
+        others
+            .iter()
+            .map(|other| (other.range.end, other.range.start))
+            .collect::<HashMap<_, _>>()
+    });
+    let ends_by_start = LazyCell::new(|| {
+        others
+            .iter()
+            .map(|other| (other.range.start, other.range.end))
+            .collect::<HashMap<_, _>>()
+    });
+    echoes.retain_mut(|echo| {
+        let Some(comma) = text[echo.range.clone()]
+            .find(", ")
+            .map(|offset| echo.range.start + offset)
+        else {
+            return true;
+        };
+        if joins_two_names(text, echo.range.clone()) {
+            echo.replacement = Replacement::Field(Kind::Id, None);
+        }
+        !(starts_by_end
+            .get(&comma)
+            .is_some_and(|start| *start <= echo.range.start)
+            && ends_by_start
+                .get(&(comma + ", ".len()))
+                .is_some_and(|end| *end >= echo.range.end))
+    });
+    echoes
 }
 
 /// The stand-in for a value, and for a short value its exact spelling.

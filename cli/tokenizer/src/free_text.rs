@@ -8,6 +8,7 @@ use unicode_normalization::UnicodeNormalization as _;
 
 use crate::dates::{Shift, begins_with_last_day, find_all_iso_dates, find_iso_dates, find_time_stamps};
 use crate::document::Field;
+use crate::echoes::without_joined_names;
 use crate::escapes::unescape;
 use crate::field_names::personal_kind;
 use crate::json::is_number;
@@ -535,7 +536,8 @@ impl StandInWriter<'_> {
     fn add_other_findings(&self, text: &str, mut findings: Vec<Finding>, person: Option<&Arc<Person>>) -> Vec<Finding> {
         let are_known = |digits: &str| self.tokenizer.known_values.is_number(digits);
         findings.extend(find_patterns(text, self.tokenizer.keys.version(), are_known));
-        findings.extend(self.tokenizer.echoes.find(text, &self.lookups.echoes));
+        let echoes = self.tokenizer.echoes.find(text, &self.lookups.echoes);
+        findings.extend(without_joined_names(text, echoes, &findings));
         let names = self.lookups.names.get(text).into_iter().flatten();
         findings
             .extend(names.map(|range| Finding::new(range.clone(), Replacement::Field(Kind::Alias, person.cloned()))));

@@ -103,7 +103,7 @@ pub use person_fields::{is_general_key, is_second_id};
 pub use person_ids::{id_in_link, ids_in_cell, is_plain_id, long_salesforce_id, unpadded_spelling, usual_spelling};
 pub use reader::{Format, Record, RecordReader};
 pub use record_forms::{FieldList, RecordForms, SampledForms, is_common_field};
-pub use restore::IssuedStandIns;
+pub use restore::{IssuedStandIns, expanded_integer};
 pub use reveal::{RevealedFile, TokenizedFile};
 pub use rules::{Parameter, Rule, Rules, Source, SourceKind, Sources, StatedRequest, WrittenDate};
 pub use tokenizer::{FormCounts, Lookups, Outcome, StandIn, StandInKind, Tokenizer};

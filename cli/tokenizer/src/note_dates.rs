@@ -12,7 +12,7 @@ use time::Date;
 use crate::dates::day_of;
 use crate::quick_search::has_two_numbers;
 use crate::rules::Rules;
-use crate::units::starts_with_unit;
+use crate::units::{starts_with_short_unit, starts_with_unit};
 
 /// The number of bytes beside a date that can say what it is.
 const CONTEXT_BYTES: usize = 32;
@@ -72,10 +72,14 @@ impl NamedDate {
             .split(|sign: char| !sign.is_alphabetic())
             .next()
             .unwrap_or_default();
+        // `U/S` is an ultrasound, and `U/A` a urinalysis.
+        let has_short_unit = starts_with_short_unit(after) && !after.starts_with(" U/S") && !after.starts_with(" U/A")
+            || ["cGy", "grams"].contains(&next_word);
         let is_year = YEARS.contains(&self.day.year())
             && !starts_with_unit(after)
             && !["g", "hours", "hrs"].contains(&next_word)
-            && !(date.ends_with("2000") && is_counted(next_word));
+            && !(date.ends_with("2000") && is_counted(next_word))
+            && !(date.ends_with('0') && has_short_unit);
         let without_year = date.trim_end_matches(|sign: char| sign.is_ascii_digit());
         let length = match !is_year && without_year.ends_with(char::is_whitespace) {
             true => without_year.trim_end().trim_end_matches(',').len(),

@@ -154,11 +154,13 @@ fn find_numbers(text: &str, version: KeyVersion, are_known: impl Fn(&str) -> boo
                 && !(is_doubtful
                     && could_be_measurements(number.as_str())
                     && starts_with_short_unit(&text[number.end()..]));
-            let kind = if is_doubtful || may_end_with_quantity(number.as_str()) {
-                Kind::Id
-            } else {
-                Kind::Number
-            };
+            let has_unit = starts_with_unit(&text[number.end()..]) || starts_with_short_unit(&text[number.end()..]);
+            let kind =
+                if is_doubtful || may_end_with_quantity(number.as_str()) || version == KeyVersion::Two && has_unit {
+                    Kind::Id
+                } else {
+                    Kind::Number
+                };
             findings.extend(is_replaced.then(|| finding(number.start()..number.start() + length, kind)));
             // Another number can begin inside one that was rejected.
             position = if is_replaced { number.end() } else { number.start() + 1 };
@@ -528,7 +530,14 @@ fn follows_label(before: &str, version: KeyVersion) -> bool {
         || last_word.is_some_and(is_call)
         || matches!(words.clone().next_back(), Some("at" | "on")) && words.clone().any(is_call)
         || words.any(|word| {
-            is_among(LABELS, word) || word.contains("phone") || BEGINNINGS.iter().any(|start| word.starts_with(start))
+            // A patient can be mobile, and wear earphones.
+            let is_clinical = word == "mobile"
+                && !last_word.is_some_and(|last| is_among("is mobile no nr number", last))
+                || ["ear", "head", "micro"].iter().any(|start| word.starts_with(start));
+            (version == KeyVersion::One || !is_clinical)
+                && (is_among(LABELS, word)
+                    || word.contains("phone")
+                    || BEGINNINGS.iter().any(|start| word.starts_with(start)))
         })
 }
 

@@ -7,9 +7,9 @@ use crate::dates::Shift;
 use crate::envelopes::{NAME_BYTES_MAX, has_things, is_named_thing, is_type_wrapper};
 use crate::field_names::{
     embedded_subject, has_own_ids, is_foreign_key, is_full_name, is_plain_name, is_role_of_subject,
-    is_subject_of_record, is_word_for_relative, is_word_for_staff, personal_kind, precedes_person,
+    is_shared_by_people, is_subject_of_record, is_word_for_relative, is_word_for_staff, personal_kind, precedes_person,
 };
-use crate::field_words::{ends_with_word, has_id_abbreviation};
+use crate::field_words::{ends_with_word, field_words, has_id_abbreviation};
 use crate::flattened_columns::{
     is_id_of_listed_person, is_id_of_other_range, is_id_of_relative, is_id_of_role, is_id_of_subject, is_id_of_user,
     without_wrapper,
@@ -73,7 +73,24 @@ pub(crate) struct UnclaimedId<'v> {
 }
 
 impl<'v> UnclaimedId<'v> {
-    fn of((name, rule, value): Member<'v, '_>) -> Option<Self> {
+    fn of(member: Member<'v, '_>) -> Option<Self> {
+        Self::of_usual_key(member).or_else(|| Self::of_longer_key(member))
+    }
+
+    fn of_longer_key((name, rule, value): Member<'v, '_>) -> Option<Self> {
+        let kind = rule.map(|rule| rule.kind);
+        (matches!(kind, None | Some(Kind::Keep | Kind::Remove)) && is_longer_patient_key(name)).then_some(())?;
+        let id = single_id(value).filter(|id| is_person_id(id) && !id.contains(' '))?;
+        Some(Self {
+            name,
+            id,
+            kind,
+            is_patient: true,
+            is_key: false,
+        })
+    }
+
+    fn of_usual_key((name, rule, value): Member<'v, '_>) -> Option<Self> {
         // Dynamics writes a reference as `_new_patient_value`.
         let is_lookup = name.starts_with('_') && name.ends_with("_patient_value");
         let column = if is_lookup { "patient" } else { without_wrapper(name) };
@@ -85,16 +102,6 @@ impl<'v> UnclaimedId<'v> {
             kind,
             None | Some(Kind::Keep | Kind::Remove | Kind::Id | Kind::IntegerId | Kind::Number)
         );
-        if matches!(kind, None | Some(Kind::Keep | Kind::Remove)) && is_longer_patient_key(column) {
-            let id = single_id(value).filter(|id| is_person_id(id))?;
-            return Some(Self {
-                name,
-                id,
-                kind,
-                is_patient: true,
-                is_key: false,
-            });
-        }
         let words = || PATIENT_WORDS.into_iter().chain(CUSTOMER_WORDS);
         // This runs for most values, so it avoids the cost of normalizing their names.
         let name_of_person = with_word_for_person_first(could_be_id.then(|| column.trim_start_matches('_'))?);
@@ -479,38 +486,38 @@ fn with_word_for_person_first(name: &str) -> Cow<'_, str> {
     }
 }
 
-/// Returns whether `name` is like `dim_patient_id` or `PatientDurableKey`, and unlike `patient_id` and `patient_visit_id`.
+/// Returns whether `name` is like `dim_patient_id` or `patient_reference`, and unlike `patient_visit_id` and `patient_age`.
 fn is_longer_patient_key(name: &str) -> bool {
-    const QUALIFIERS: [&str; 14] = [
-        "dim",
-        "durable",
-        "en",
-        "enterprise",
-        "global",
-        "internal",
-        "local",
-        "master",
-        "profile",
+    const ENDINGS: [&str; 10] = [
+        "guid",
+        "id",
+        "key",
+        "link",
+        "oid",
         "record",
-        "source",
-        "src",
-        "surrogate",
-        "unique",
+        "ref",
+        "reference",
+        "sk",
+        "uuid",
     ];
-    if name.len() <= "patient_id".len() || !name.contains("atient") && !name.contains("ATIENT") {
+    if name.len() <= "patient_id".len()
+        || name.len() > NAME_BYTES_MAX
+        || !name.contains("atient") && !name.contains("ATIENT")
+    {
         return false;
     }
-    let letters = normalize(name);
-    let stem = ["uuid", "guid", "id", "key", "sk"]
-        .iter()
-        .find_map(|end| letters.strip_suffix(end));
-    stem.and_then(|stem| stem.split_once("patient"))
-        .is_some_and(|(before, after)| {
-            !(before.is_empty() && after.is_empty())
-                && [before, after]
-                    .iter()
-                    .all(|word| word.is_empty() || QUALIFIERS.contains(word))
-        })
+    let words = field_words(name);
+    let is_patient = |word: &String| matches!(word.strip_prefix("patient"), Some("" | "en" | "profile" | "record"));
+    let names_other = |word: &String| {
+        has_things(word) || is_shared_by_people(word) || is_word_for_relative(word) || has_own_ids(word)
+    };
+    let Some((last, others)) = words.split_last() else {
+        return false;
+    };
+    match others {
+        [first] if last == "patient" => ["associated", "linked", "related"].contains(&&**first),
+        _ => ENDINGS.contains(&&**last) && others.iter().any(is_patient) && !others.iter().any(names_other),
+    }
 }
 
 /// Returns whether a `name` beside this field may be that of a drug, a document or the like. Visits have no names.

@@ -7,10 +7,11 @@ use regex::Regex;
 use crate::csv::{Cell, Columns, HEADER_ROWS_MAX, Table, TableStart, is_word};
 use crate::document::{Document, Layout};
 use crate::encoding::TextDecoder;
-use crate::field_names::{is_word_for_relative, personal_kind};
+use crate::field_names::{is_word_for_relative, kind_by_name, personal_kind};
 use crate::field_words::field_words;
 use crate::json::{Value, is_identifier};
 use crate::person_ids::is_person_id;
+use crate::rules::normalize;
 use crate::tokenizer::Outcome;
 use crate::{DEPTH_MAX, Error, RECORD_BYTES_MAX};
 
@@ -83,9 +84,22 @@ pub struct RecordReader {
     has_read_row: bool,
 }
 
-/// Returns whether a last line with one cell is neither a row with another separator, nor an id where the file was cut off.
-fn could_be_footer(text: &str) -> bool {
-    !text.contains([',', ';', '\t', '|']) && (text.contains(' ') || !text.contains(char::is_numeric))
+/// Returns whether a last line with one cell is neither a row with another separator, nor an id where the file was cut off,
+/// nor the rest of a note in the last of the `columns`.
+fn could_be_footer(text: &str, columns: &Columns) -> bool {
+    const WORDS: &str = "confidential end exported generated page printed record records report row rows total";
+    let follows_note = columns
+        .names
+        .last()
+        .is_some_and(|name| kind_by_name(&normalize(name)) == Some("text"));
+    let has_word = || {
+        field_words(text)
+            .iter()
+            .any(|word| WORDS.split(' ').any(|other| other == word))
+    };
+    !text.contains([',', ';', '\t', '|'])
+        && (text.contains(' ') || !text.contains(char::is_numeric))
+        && (!follows_note || !text.contains(char::is_alphabetic) || has_word())
 }
 
 /// Returns whether a cell is like `UInt64` or `Nullable(String)`, as in the second row of some of ClickHouse's formats.
@@ -414,7 +428,9 @@ impl RecordReader {
             (found, expected) if found == expected => Ok(Some(Record::Row(columns, table.in_order(row.cells)))),
             // A footer, such as psql's number of rows, is the last line. Elsewhere, the row has another separator.
             (1, _)
-                if !continues_row && self.unread().trim().is_empty() && texts().all(|text| could_be_footer(text)) =>
+                if !continues_row
+                    && self.unread().trim().is_empty()
+                    && texts().all(|text| could_be_footer(text, &columns)) =>
             {
                 self.has_dropped_text = true;
                 Ok(None)

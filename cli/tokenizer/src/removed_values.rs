@@ -13,6 +13,7 @@ use crate::field_names::{
 use crate::field_words::{ends_with_word, field_words, has_id_abbreviation};
 use crate::json::{Value, is_number};
 use crate::keys::KeyVersion;
+use crate::known_person::VALUE_CHARS_MIN;
 use crate::name_owners::class_of_thing_name;
 use crate::ordinary_words::{is_answer, is_remark};
 use crate::person_fields::is_name_of_type;
@@ -130,10 +131,21 @@ fn is_contact_detail(parent: &str, value: &str) -> bool {
 
 /// Returns the kind of a removed field such as `Previous Surname` or `Town`, for which no rule is proposed.
 fn kind_by_ending(name: &str) -> Option<Kind> {
-    const PARTS: &str = "billing birth christian family first fore given last legal maiden married middle nick sur";
+    const PARTS: &str =
+        "billing birth chosen christian family first fore given last legal maiden married middle nick sur";
     /// A drug has such names too.
     const GENERAL_PARTS: [&str; 7] = ["alias", "alternate", "former", "full", "other", "previous", "prior"];
-    if ["aka", "alias", "aliases", "alsoknownas", "nameatbirth"].contains(&&*normalize(name)) {
+    if [
+        "aka",
+        "alias",
+        "aliases",
+        "alsoknownas",
+        "knownas",
+        "middlenameinitial",
+        "nameatbirth",
+    ]
+    .contains(&&*normalize(name))
+    {
         return Some(Kind::Name);
     }
     let name = name.trim_end_matches("(s)").trim_end_matches(['s', 'S']);
@@ -150,9 +162,16 @@ fn kind_by_ending(name: &str) -> Option<Kind> {
         || GENERAL_PARTS.iter().any(|part| ends_with_word(stem, part)) && !is_of_other();
     // `toxicity` is no place.
     let is_place = || {
-        ["postalcode", "postcode", "town"]
-            .iter()
-            .any(|end| ends_with_word(name, end))
+        [
+            "postalcode",
+            "postal code",
+            "postcode",
+            "town",
+            "place_of_birth",
+            "place of birth",
+        ]
+        .iter()
+        .any(|end| ends_with_word(name, end))
             || ["city", "village", "zip"]
                 .iter()
                 .any(|end| ends_with_word(name, end) && field_words(name).last().is_some_and(|word| word == end))
@@ -171,7 +190,7 @@ fn is_heading_of_name(name: &str) -> bool {
     let is_surname = |word| letters.strip_prefix(word).is_some_and(|rest| ADDITIONS.contains(&rest));
     let owner = letters.strip_suffix("name").unwrap_or_default();
     SURNAMES.split(' ').any(is_surname)
-        || ["emergencycontact", "guarantor", "nextofkin", "nok"].contains(&owner)
+        || ["emergencycontact", "guarantor", "husband", "nextofkin", "nok", "wife"].contains(&owner)
         || !owner.is_empty() && is_word_for_relative(owner)
 }
 
@@ -209,7 +228,9 @@ fn looks_like_identifier(name: &str, value: &str) -> bool {
     };
     let is_document =
         |word: &str| letters.strip_suffix("id").unwrap_or(&letters).ends_with(word) && !value.contains('.');
-    let has_word = is_long && is_called_number()
+    let has_word = (is_long || digit_count >= VALUE_CHARS_MIN && value.starts_with(char::is_alphabetic))
+        && is_called_number()
+        || is_long && name.ends_with('#')
         || digit_count >= DOCUMENT_DIGITS_MIN
             && DOCUMENTS.split(' ').any(is_document)
             && (letters.ends_with("id") || value.contains(char::is_alphabetic) || is_long)

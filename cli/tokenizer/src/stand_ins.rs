@@ -266,12 +266,8 @@ impl<'a> StandInWriter<'a> {
             return None;
         }
         let count_before = self.stand_ins.len();
-        let result = match self.first_ending_within(position) {
-            Some(other) => {
-                let length = field.value.canonical().len();
-                self.stand_in(other)
-                    .map(|date| Scalar::Text(date.as_str().chars().take(length).collect()))
-            }
+        let result = match self.period_of_ending(position) {
+            Some(period) => period,
             None if self.has_host_of_neighbour(position) => Ok(Scalar::Text(
                 self.identifier(field.value.canonical(), StandInKind::Token),
             )),

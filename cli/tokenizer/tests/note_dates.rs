@@ -130,3 +130,50 @@ fn a_date_in_a_note_moves_in_any_usual_format_or_is_removed() {
         );
     }
 }
+
+#[test]
+fn an_amount_after_a_date_or_a_clinical_word_is_never_a_false_number() {
+    let mut run = Run::with_keys(rules("id=person; name=name; note=text"), false, KeyVersion::Two);
+    for (note, ending) in [
+        ("2026-03-14 06:00:00 +1200 mL", " 06:00:00 +1200 mL"),
+        ("2026-03-14T08:00:00-10 units", "T08:00:00-10 units"),
+        ("2026-03-14T08:00:00-09:30:00", "T08:00:00-09:30:00"),
+        ("on 14 March 2000 U heparin", "[removed] 2000 U heparin"),
+        ("earphones 250 500 1000", "earphones _"),
+        ("Pt mobile, steps 450 800 1200", "steps _"),
+        ("IgG (950) 700-1600 mg/dL", "IgG _ mg/dL"),
+    ] {
+        let shown = blank(
+            run.json(&json!({"id": 7, "name": "Ann Lee", "note": note}))["note"]
+                .as_str()
+                .unwrap(),
+        );
+        assert!(shown.ends_with(ending) && !shown.contains("03-14"), "{shown}");
+    }
+}
+
+#[test]
+fn a_month_does_not_follow_a_death_in_any_format() {
+    for (heading, format, month, death) in [
+        ("DTHDTC", "", "2025-03", "2025-03-15"),
+        ("death", "", "2026-02", "2026-03-01"),
+        ("death", "", "2025-03", "15.03.2025"),
+        ("death", "DD/MM/YYYY", "2025-03", "15/03/2025"),
+    ] {
+        let mut run = Run::with_keys(
+            rules(&format!("id=person; found=date; {heading}=date {format}")),
+            false,
+            KeyVersion::Two,
+        );
+        for id in 1..200 {
+            let shown = run.json(&json!({"id": id, "found": month, heading: death}));
+            let day = shown[heading]
+                .as_str()
+                .unwrap()
+                .rsplit(['.', '/'])
+                .collect::<Vec<_>>()
+                .join("-");
+            assert!(shown["found"].as_str().unwrap() <= &day[..7], "{shown}");
+        }
+    }
+}

@@ -354,3 +354,16 @@ fn a_name_in_quoted_printable_mail_is_replaced() {
         assert_eq!(blank(&shown), format!("{start} _, code=E11\nuser=_\nto=\n_"));
     }
 }
+
+#[test]
+fn a_search_for_one_person_does_not_join_two_in_a_list() {
+    let mut run = Run::new("id=person; name=name");
+    let people = run.json(&json!([{"id": 1, "name": "Marisol Quintero"}, {"id": 2, "name": "Tobias Quintero"}]));
+    let [first, second] = [0, 1].map(|position| people[position]["name"].as_str().unwrap());
+    run.issued.restore(second).unwrap();
+    drop(run.tokenizer.expect_echoes(run.issued.take_restored(), false).unwrap());
+    assert_eq!(
+        run.prompt("Vaccinate Marisol Quintero, Tobias Quintero"),
+        format!("Vaccinate {first}, {second}")
+    );
+}

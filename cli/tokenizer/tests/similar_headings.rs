@@ -93,3 +93,12 @@ fn a_name_or_a_record_number_is_not_kept_by_the_rule_for_a_similar_field() {
     run.release("ANN LEE");
     assert_eq!(run.hide("Patient,code\nAnn Lee,B20\n"), "Patient,code\n");
 }
+
+#[test]
+fn the_second_line_of_the_last_note_is_no_footer() {
+    let hide = |line: &str| {
+        Run::new("id=person; note=text").stream(format!("id\tnote\n1\tNo allergies\n{line}\n").as_bytes(), None, 64)
+    };
+    assert!(matches!(hide("Except penicillin"), Err(Error::WrongCellCount { .. })));
+    assert!(hide("(1 row)").is_ok());
+}

@@ -41,6 +41,8 @@ fn a_visits_id_is_no_patients_beside_a_longer_key() {
         "dim_patient_id",
         "patient_record_id",
         "patienten_id",
+        "patient_reference",
+        "related_patient",
         "PatientDurableKey",
         "patient_type_id",
     ] {

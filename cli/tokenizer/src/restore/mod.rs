@@ -669,7 +669,7 @@ impl IssuedStandIns {
 }
 
 /// Returns the integer that `text` writes with an exponent, as Java does in `1.23456789E8`.
-fn expanded_integer(text: &str) -> Option<String> {
+pub fn expanded_integer(text: &str) -> Option<String> {
     let number: f64 = Some(text).filter(|text| text.contains(['e', 'E']))?.parse().ok()?;
     (number.fract() == 0.0 && (1e8..1e15).contains(&number)).then(|| number.to_string())
 }
