@@ -246,6 +246,45 @@ async fn a_write_selects_by_ids_and_is_checked_in_graphql_and_in_parts_of_sql() 
             patch(format!("visits/{visit}"), json!({"values": {"note": "called"}})),
             "removed a note",
         ),
+        (
+            ("$clinic/patients/delete".to_owned(), json!({"name": name})),
+            "by a name",
+        ),
+        (
+            (
+                "$clinic/visits/delete".to_owned(),
+                json!({"domain": [["id", "<", visit]]}),
+            ),
+            "range",
+        ),
+        (patch(format!("visits?filter=id=lt={visit}"), status()), "range"),
+        (
+            sql(format!(
+                "INSERT INTO visits (status) SELECT 'a' FROM patients WHERE name = '{name}'"
+            )),
+            "by a name",
+        ),
+        (
+            sql(format!(
+                "INSERT INTO visits (id, note) VALUES ('{visit}', 'a') ON CONFLICT (id) DO UPDATE SET note = excluded.note"
+            )),
+            "removed a note",
+        ),
+        (
+            patch(format!("visits/{visit}"), json!({"field": "room", "value": null})),
+            "'room'",
+        ),
+        (
+            patch(format!("visits/{visit}"), json!({"extra": {name: {"status": "a"}}})),
+            "show unchanged",
+        ),
+        (
+            patch(
+                format!("visits/{visit}"),
+                json!({"plan": "February&nbsp;25,&nbsp;2020"}),
+            ),
+            "new_dates",
+        ),
         (mutation("patientId: $v", other), "another person"),
         (mutation("note: $v", "called"), "removed a note"),
         (mutation("room: null", ""), "'room'"),

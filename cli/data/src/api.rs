@@ -134,6 +134,7 @@ impl ApiFilter {
         origin.unsafe_fields.notes.are_stored = matches!(head.method, Method::PUT | Method::PATCH);
         origin.unsafe_fields.merges_objects = media_type(&head.headers).ends_with("merge-patch+json");
         origin.unsafe_fields.is_certain_write = head.method != Method::POST;
+        origin.unsafe_fields.selection.is_deletion = head.method == Method::DELETE;
         origin.unsafe_fields.may_update = head.method != Method::POST || may_update(&origin.path) || is_upsert(head);
         origin.unsafe_fields.replaces_shown_record =
             head.method == Method::PUT && selects_by_token(&head.uri.to_string());

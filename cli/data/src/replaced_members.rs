@@ -298,6 +298,11 @@ fn find_incomplete_member<'v>(body: &'v Value, tokenizer: &Tokenizer) -> Option<
     stored_members.find_map(|(name, value)| match (name.as_str(), value) {
         // A FHIRPath Patch has its path in a `valueString`.
         ("from" | "path" | "valueString", Value::Scalar(path)) => member_in(path.as_str()),
+        ("attribute" | "column" | "field" | "property", Value::Scalar(field))
+            if new_value.is_some_and(replaces_member) =>
+        {
+            Some(field.as_str()).filter(|name| is_lost(name, new_value))
+        }
         // These operators of MongoDB do not merge.
         ("$set" | "$unset", Value::Object(fields)) => fields.iter().find_map(|(path, value)| {
             let name = Some(last_name_in(path)).filter(|name| is_lost(name, Some(value)));

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use symbolon_tokenizer::field_names::is_foreign_key;
 use symbolon_tokenizer::json::Value;
-use symbolon_tokenizer::{Rules, is_integer_stand_in, unescape};
+use symbolon_tokenizer::{Rules, expanded_integer, is_integer_stand_in, unescape};
 
 use crate::named_people::{has_parameters, may_have_statement, stored_values, with_bound_values};
 
@@ -68,6 +68,9 @@ impl IntegerSearch<'_> {
         match value {
             Value::Scalar(text) if is_integer_stand_in(text.as_str()) => {
                 self.numbers.extend((!may_be_real).then(|| text.as_str().to_owned()));
+            }
+            Value::Scalar(text) if let Some(integer) = expanded_integer(text.as_str()) => {
+                self.add_value(&Value::text(integer), may_be_real)
             }
             Value::Scalar(text) => self.add_statement(text.as_str()),
             Value::Array(items) => {

@@ -53,14 +53,14 @@ impl WrittenDates {
             field,
             is_paired,
         } = *place;
-        // Models write dates with the hyphens and the spaces that prevent a line break, with emphasis, and in Korean.
-        let text = &*text
+        // Models write dates with the hyphens and the spaces that prevent a line break, with emphasis or escapes, and in Korean.
+        let text = &*symbolon_tokenizer::unescape(text)
             .replace(['\u{2010}', '\u{2011}', '\u{2012}', '\u{2013}'], "-")
             .replace(['\u{a0}', '\u{2009}', '\u{202f}'], " ")
             .replace('년', "年")
             .replace('월', "月")
             .replace('일', "日")
-            .replace('*', "");
+            .replace(['*', '\\'], "");
         // The versions of APIs, of code systems and of models are dates.
         let is_version = || {
             field_words(field)

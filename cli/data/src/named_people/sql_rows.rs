@@ -71,6 +71,10 @@ impl RowIds {
         {
             return Self::of_member(name, &pipeline, rules);
         }
+        // With this parameter of pREST, a row has the `id` of either table.
+        if name == "_join" {
+            return Some(Self::Unclear);
+        }
         if has_shell_join_without_key(sql, rules) {
             return Some(Self::Mixed);
         }

@@ -22,11 +22,11 @@ const STATEMENT_NAMES: [&str; 4] = ["sql", "query", "statement", "stmt"];
 /// The number of bytes before a condition in which the GraphQL field that has it is looked for.
 const CONTEXT_BYTES: usize = 200;
 
-/// A name, an equality, and a value or a list of values.
+/// A name, an equality, and a value or a list of values. A list that begins with `s` may be a subquery, whose own conditions count.
 static CONDITION: LazyLock<Regex> = LazyLock::new(|| {
     compile(concat!(
         r#"(?i-u)(\w+)["`\]]?(?:\s*(?:==?|:)\s*(?:\{\s*_?(?:eq|equals|in)\s*:\s*)?|\s+in\b\s*)"#,
-        r#"((?u:[(\[][^()\[\]]*[)\]]|'[^']*'|"[^"]*")|[0-9][\w-]*|[$:@?]\w+|\?|%s|%\(\w+\)s)"#
+        r#"((?u:[(\[]\s*(?:[^s\s()\[\]][^()\[\]]*)?[)\]]|'[^']*'|"[^"]*")|[0-9][\w-]*|[$:@?]\w+|\?|%s|%\(\w+\)s)"#
     ))
 });
 

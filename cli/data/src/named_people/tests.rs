@@ -318,6 +318,10 @@ fn a_plain_id_is_a_person_s_only_for_a_tool_about_people() {
 fn a_condition_inside_a_computation_or_beside_a_flag_selects_others() {
     for (body, expected) in [
         (r#"{"sql":"SELECT * FROM v WHERE (v.patient_id = 7) AND a = 1"}"#, "7"),
+        (
+            r#"{"sql":"SELECT a FROM v WHERE id IN (SELECT id FROM v WHERE patient_id = 7)"}"#,
+            "7 ",
+        ),
         (r#"{"sql":"SELECT * FROM v WHERE (patient_id = 7) = 0"}"#, "7 "),
         (r#"{"sql":"SELECT * FROM v WHERE 2 + v.patient_id = 7"}"#, "7 "),
         (r#"{"sql":"SELECT * FROM v WHERE patient_id = 7 + 2"}"#, "7 "),

@@ -170,6 +170,7 @@ impl<'a> FieldChecker<'a> {
             self.found.dates.add_path(self.tokenizer.rules(), path);
         }
         self.found.selection.add_path(path);
+        self.note_owners_in_path(path);
         let pairs = path.split('/').zip(path.split('/').skip(1));
         let is_personal = |restored: &&RestoredValue| {
             let stand_in = restored.stand_in();
@@ -334,6 +335,7 @@ impl<'a> FieldChecker<'a> {
                 {
                     self.check_bound_values(statement, &Value::Array(values.to_vec()));
                 }
+                self.note_operator_among(items.iter());
                 let outer_place = (self.is_parameter, self.is_in_read, self.is_in_bulk);
                 // The operations of a patch are all for one record.
                 let is_patch =
@@ -379,6 +381,13 @@ impl<'a> FieldChecker<'a> {
                 self.found.has_disguised_stand_in |= has_divided_number(members, self.tokenizer);
                 for (name, value) in members {
                     self.note_text(field, name, false);
+                    // A later run would show a surname as the name of a member.
+                    if self.is_in_stored_value()
+                        && !field.is_empty()
+                        && find_tokens(name).any(|range| is_name_token(&name[range]))
+                    {
+                        self.found.kept_field.get_or_insert_with(|| field.to_owned());
+                    }
                     // OData sets a relation in this way.
                     let name = name.strip_suffix("@odata.bind").unwrap_or(name);
                     let outer_depth = self.enter(name);

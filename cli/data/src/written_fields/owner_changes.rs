@@ -39,6 +39,7 @@ impl Action {
         match *segments {
             [_, "relationships", _] | ["$ref", ..] => Self::Move,
             [action, ..] if is_move(action) => Self::Move,
+            [key, action, _] if has_id(key) && is_move(action) => Self::Move,
             [action, ..] if action.ends_with('s') && has_other_people(action) => Self::None,
             [_, key, name] if has_id(key) && has_things(name) && !is_shared_by_people(name) => Self::Unknown,
             _ => Self::None,
@@ -124,6 +125,16 @@ impl FieldChecker<'_> {
             .split(|sign| !is_in_id(sign))
             .filter(|_| is_change && is_in_relation && !text.contains(' '));
         self.found.owner_changes.sets_owner |= keys.any(|key| self.notes.was_shown_for_one_person(key));
+    }
+
+    /// Notes the people in a `path` such as `/patients/7/merge/8`.
+    pub(super) fn note_owners_in_path(&mut self, path: &str) {
+        let ids = path.split('/').filter(|segment| self.notes.stands_for_person(segment));
+        let people: Vec<PersonToken> = ids.map(|id| self.notes.person_with_id(id)).collect();
+        if people.len() > 1 && Action::of_path(path) == Action::Move {
+            self.found.owner_changes.sets_owner = true;
+            self.found.owner_changes.new_owners.extend(people);
+        }
     }
 
     /// Checks the `members` of an object in a list, which have both the key of a record and its person.

@@ -1,10 +1,13 @@
 //! Notes the records, lists and objects that a write replaces.
 
+use std::sync::LazyLock;
+
+use regex::Regex;
 use symbolon_tokenizer::field_words;
 use symbolon_tokenizer::json::Value;
 
 use super::FieldChecker;
-use crate::named_people::StoredValue;
+use crate::named_people::{StoredValue, compile};
 use crate::replaced_members::{
     find_incomplete, find_incomplete_object, has_hidden_value, has_record, is_adding_name, is_revision,
     is_shown_resource, is_unlisted_put, is_update, loss_of, repeats_incomplete_record, replaces_without_address,
@@ -38,6 +41,10 @@ impl FieldChecker<'_> {
 
     /// Notes that an update gives `field` a new text, if such a field has had a hidden note.
     pub(super) fn note_replaced_note(&mut self, field: &str) {
+        let field = field
+            .strip_prefix("new_")
+            .filter(|_| !self.tokenizer.rules().have_rule_for(field))
+            .unwrap_or(field);
         let is_added = |name: &String| ["add", "append", "create", "createMany", "insert", "push"].contains(&&**name);
         if self.found.may_update
             && self.is_in_stored_value()
@@ -48,11 +55,14 @@ impl FieldChecker<'_> {
         }
     }
 
-    /// Notes the `values` of an SQL statement that replace a hidden note, or clear another hidden value.
-    pub(super) fn check_replaced_columns(&mut self, values: &[StoredValue]) {
+    /// Notes the `values` of the statement `sql` that replace a hidden note, or clear another hidden value.
+    pub(super) fn check_replaced_columns(&mut self, sql: &str, values: &[StoredValue]) {
+        // An upsert takes its new values from the row that it could not insert.
+        static UPSERT: LazyLock<Regex> = LazyLock::new(|| compile(r"(?i-u)=\s*(?:excluded\.|values\s*\()"));
+        let is_upsert = !values.is_empty() && UPSERT.is_match(sql);
         for value in values
             .iter()
-            .filter(|value| value.is_update && value.sources.is_empty())
+            .filter(|value| value.is_update && (value.sources.is_empty() || is_upsert))
         {
             let Some(column) = value.column.as_deref() else {
                 continue;

@@ -13,14 +13,11 @@ use crate::named_people::{compile, has_things, without_comments};
 use crate::replaced_members::has_id;
 use crate::write_conditions::widens_selection;
 
-/// The operators that compare by order.
-const ORDERINGS: [&str; 9] = ["between", "ge", "greater", "gt", "gte", "le", "less", "lt", "lte"];
-
 /// What the conditions of a write have.
 #[derive(Default)]
 pub(crate) struct Selection {
-    /// Whether its path ends with a word such as `deleteMany`.
-    is_deletion: bool,
+    /// Whether its method, its path or its tool says that it deletes. All its values then select records.
+    pub(crate) is_deletion: bool,
     /// Whether it ends with a word such as `visits` or `updateMany`, which reaches all records unless a key narrows it.
     is_for_many: bool,
     has_condition: bool,
@@ -47,11 +44,13 @@ impl Selection {
         self.has_name && self.lacks_key()
     }
 
-    /// Notes what the `path` of the write says.
-    pub(super) fn add_path(&mut self, path: &str) {
+    /// Notes what the `path` of the write says, or the name of its tool.
+    pub(crate) fn add_path(&mut self, path: &str) {
         let segments = || path.trim_end_matches('/').rsplit('/');
         let action = segments().next().unwrap_or_default();
         let has_word = |words: &[&str]| field_words(action).iter().any(|word| words.contains(&&**word));
+        let has_id = |segment: &str| has_id(segment) && !is_name_token(segment) && path.starts_with('/');
+        self.has_name |= self.is_deletion && segments().any(is_name_token);
         // The clinic in `/clinics/7/patients` has many.
         let is_key = |(id, name): (&str, &str)| has_id(id) && (has_things(name) || precedes_person(name));
         self.has_selecting_key |= has_id(action) || segments().zip(segments().skip(1)).any(is_key);
@@ -71,13 +70,16 @@ impl FieldChecker<'_> {
             return self.note_condition(text);
         }
         let names = || self.path.iter().flat_map(|name| name.split("__")).chain([field]);
-        if !self.is_in_condition && !self.is_in_query {
+        if !self.is_selecting() {
             self.found.selection.has_other_key |= names().any(|name| self.notes.is_key(name));
             return;
         }
-        let has_key = names().any(|name| self.selects_one_person(name));
+        let has_key = (text.contains(char::is_numeric) || self.has_stand_in(text))
+            && names().any(|name| self.selects_one_person(name));
         // A query can also have options.
-        let has_condition = self.is_in_condition || names().any(|name| self.tokenizer.rules().have_rule_for(name));
+        let has_condition = self.is_in_condition
+            || self.found.selection.is_deletion
+            || names().any(|name| self.tokenizer.rules().have_rule_for(name));
         self.found.selection.has_selecting_key |= has_key;
         self.found.selection.has_condition |= has_condition;
         self.note_stand_ins_in(text);
@@ -85,14 +87,11 @@ impl FieldChecker<'_> {
 
     /// Notes the `members` of a condition that are like `"$gt": STAND-IN`, `id__lt=STAND-IN` or `id=neq.7`.
     pub(super) fn note_operators(&mut self, members: &[(String, Value)]) {
-        if !(self.is_in_condition || self.is_in_query) || !self.changes_selected_records() {
+        if !self.is_selecting() || !self.changes_selected_records() {
             return;
         }
-        let is_range = |(name, value): &(String, Value)| {
-            let is_operator = |word: &String| ORDERINGS.contains(&&**word);
-            (name.contains(['<', '>']) && name != "<>" || field_words(name).iter().rev().take(2).any(is_operator))
-                && self.has_stand_in(&value.to_json())
-        };
+        self.note_operator_among(members.iter().map(|(_, value)| value));
+        let is_range = |(name, value): &(String, Value)| is_ordering(name) && self.has_stand_in(&value.to_json());
         // Beside a key, `status=neq.done` only narrows the selection.
         let widens_key = |member @ (name, _): &(String, Value)| {
             let mut names = self.path.iter().map(String::as_str).chain(name.split("__"));
@@ -106,10 +105,10 @@ impl FieldChecker<'_> {
         self.found.selection.is_wide |= is_wide;
     }
 
-    /// Notes the conditions of `text`, if that is an `UPDATE` or a `DELETE` in SQL, or a mutation in GraphQL.
+    /// Notes the conditions of `text`, if that is a write in SQL, or a mutation in GraphQL.
     pub(super) fn note_conditions_of_statement(&mut self, text: &str) {
         static WRITE: LazyLock<Regex> =
-            LazyLock::new(|| compile(r"(?i)(?:^|[;)])\s*(?:delete|update)\s[^;]*?(?-u:\b)where(?-u:\b)([^;]*)"));
+            LazyLock::new(|| compile(r"(?i)(?:^|[;)])\s*(?:delete|insert|update)\s[^;]*?(?-u:\b)where(?-u:\b)([^;]*)"));
         static ARGUMENT: LazyLock<Regex> = LazyLock::new(|| compile(r"(?-u:\b)(?:where|filter)\s*:\s*(\{)"));
         if self.restored.is_empty() || self.is_in_read || self.may_be_search {
             return;
@@ -127,8 +126,37 @@ impl FieldChecker<'_> {
             } else {
                 clause.end()
             };
-            self.note_condition(&statement[clause.start()..position]);
+            // An `INSERT` can check that nobody has the name yet.
+            if !clause
+                .as_str()
+                .trim_start()
+                .to_ascii_lowercase()
+                .starts_with("not exists")
+            {
+                self.note_condition(&statement[clause.start()..position]);
+            }
         }
+    }
+
+    /// Notes `values` such as `["id", "<", STAND-IN]`, whose operator is one of them.
+    pub(super) fn note_operator_among<'v>(&mut self, values: impl Iterator<Item = &'v Value> + Clone) {
+        const OPERATOR_BYTES_MAX: usize = 24;
+        let is_operator = |value: &Value| {
+            value
+                .as_text()
+                .is_some_and(|text| text.len() <= OPERATOR_BYTES_MAX && is_ordering(text))
+        };
+        let is_stand_in = |value: &Value| matches!(value, Value::Scalar(text) if self.has_stand_in(text.as_str()));
+        let (mut operators, mut operands) = (values.clone(), values);
+        let has_range = self.is_selecting()
+            && self.changes_selected_records()
+            && operators.any(is_operator)
+            && operands.any(is_stand_in);
+        self.found.selection.has_range |= has_range;
+    }
+
+    fn is_selecting(&self) -> bool {
+        self.is_in_condition || self.is_in_query || self.found.selection.is_deletion
     }
 
     /// Returns whether the request is an update or a deletion. Any other POST with a condition is more likely a search.
@@ -146,7 +174,7 @@ impl FieldChecker<'_> {
     fn note_condition(&mut self, condition: &str) {
         static EQUALITY: LazyLock<Regex> = LazyLock::new(|| {
             compile(
-                r#"(?i-u)(\w+)["`\]]?(?:\s*==?|\s+eq\s|\s+in\s*\(\s*['\d$?:]|\s*:\s*(?:["$\d]|\{\s*_?(?:eq|equals|in)\b))"#,
+                r#"(?i-u)(\w+)["`\]]?(?:\s*==?\s*(?:['\d$?:@%]|TKN|"(?u:[^"]*"(?:[^.]|$)))|\s+eq\s|\s+in\s*\(\s*['\d$?:]|\s*:\s*(?:["$\d]|\{\s*_?(?:eq|equals|in)\b))"#,
             )
         });
         static ALTERNATIVE: LazyLock<Regex> = LazyLock::new(|| compile(r"(?i-u)\b_?or\b"));
@@ -167,8 +195,8 @@ impl FieldChecker<'_> {
     fn note_stand_ins_in(&mut self, condition: &str) {
         static BOUNDS: LazyLock<[Regex; 2]> = LazyLock::new(|| {
             [
-                r#"(?i-u)(?:(?:^|(?u:[^<=@#>-]))[<>]=?|\bbetween|(?:\b|_)[gl](?:te?|e)[.:\s])\s*['"]?([\w-]+)"#,
-                r#"(?-u)([\w-]+)['"]?\s*(?:<[\s=\w]|>)"#,
+                r#"(?i-u)(?:(?:^|(?u:[^<=@#>-]))[<>]=?|\bbetween|(?-i:\sTO\s)|(?:\b|_)[gl](?:te?|e)[.:,=\s])\s*(?:cast\s*)?\(?['"]?([\w-]+)"#,
+                r#"(?-u)([\w-]+)['"]?\s*(?:<[\s=\w]|>|TO\s)"#,
             ]
             .map(compile)
         });
@@ -176,6 +204,13 @@ impl FieldChecker<'_> {
         self.found.selection.has_range |= bounds.any(|parts| self.has_stand_in(&parts[1]));
         self.found.selection.has_name |= find_tokens(condition).any(|range| is_name_token(&condition[range]));
     }
+}
+
+/// Returns whether `name` is like `<=`, `$gt`, `id__lt` or `LessThan`.
+fn is_ordering(name: &str) -> bool {
+    const WORDS: [&str; 9] = ["between", "ge", "greater", "gt", "gte", "le", "less", "lt", "lte"];
+    name.trim_end_matches('=').ends_with(['<', '>']) && !name.ends_with("<>")
+        || field_words(name).iter().any(|word| WORDS.contains(&&**word))
 }
 
 /// Returns `code` with spaces inside its strings, so that all offsets stay. GraphQL `has_double_quotes`.

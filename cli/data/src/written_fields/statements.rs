@@ -111,7 +111,7 @@ impl FieldChecker<'_> {
         let (stored, has_values) = (stored_values(text, self.tokenizer.rules()), !self.restored.is_empty());
         self.note_stored_values(stored.as_deref().unwrap_or_default());
         self.check_copied_columns(stored.as_deref().unwrap_or_default());
-        self.check_replaced_columns(stored.as_deref().unwrap_or_default());
+        self.check_replaced_columns(text, stored.as_deref().unwrap_or_default());
         self.note_owners_in_sql(stored.as_deref().unwrap_or_default());
         self.found.has_whole_record |= is_replacing_statement(text);
         if stored.is_some() || may_have_statement(field) {
