@@ -285,6 +285,13 @@ async fn a_write_selects_by_ids_and_is_checked_in_graphql_and_in_parts_of_sql() 
             ),
             "new_dates",
         ),
+        (
+            (
+                "$clinic/update".to_owned(),
+                json!({"delete": {"query": format!("id:[* TO {visit}]")}}),
+            ),
+            "range",
+        ),
         (mutation("patientId: $v", other), "another person"),
         (mutation("note: $v", "called"), "removed a note"),
         (mutation("room: null", ""), "'room'"),

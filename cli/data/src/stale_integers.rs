@@ -21,7 +21,8 @@ impl IntegerSearch<'_> {
     /// Searches a `document`, which is written as `json`.
     pub(crate) fn add_json(&mut self, json: &str, document: &Value) {
         let text = unescape(json);
-        if self.may_have_stand_in(&text) {
+        let has_exponent = ["e+14", "E+14", "e14", "E14"].iter().any(|end| text.contains(end));
+        if self.may_have_stand_in(&text) || has_exponent && self.rules.have_integer_stand_ins() {
             self.add_text(&text);
             self.add_value(document, false);
         }

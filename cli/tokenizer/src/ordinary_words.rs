@@ -290,11 +290,31 @@ pub(crate) fn may_be_negation(text: &str, range: Range<usize>) -> bool {
 
 /// Returns whether a folded `name` has more than initials, titles and numbers, and than what programs make of two missing parts, as in `NA NA`.
 pub(crate) fn has_word_of_name(name: &str) -> bool {
-    const MARKERS: &str = "array empty encrypted error false hidden masked missing na nan nil none nothing null object private \
-                           protected restricted suppressed true undefined";
-    let is_marker = |word: &str| {
-        MARKERS.split(' ').any(|marker| marker == word) || TITLES.contains(&word) || !word.contains(char::is_alphabetic)
-    };
+    const MARKERS: [&str; 21] = [
+        "array",
+        "empty",
+        "encrypted",
+        "error",
+        "false",
+        "hidden",
+        "masked",
+        "missing",
+        "na",
+        "nan",
+        "nil",
+        "none",
+        "nothing",
+        "null",
+        "object",
+        "private",
+        "protected",
+        "restricted",
+        "suppressed",
+        "true",
+        "undefined",
+    ];
+    let is_marker =
+        |word: &str| MARKERS.contains(&word) || TITLES.contains(&word) || !word.contains(char::is_alphabetic);
     // These are like an email address, `#REF!` and `System.Object []`.
     let is_other_value = name.contains('@') && !name.contains(' ')
         || name.starts_with(['#', '=', '<', '$'])
@@ -309,7 +329,7 @@ pub(crate) fn has_word_of_name(name: &str) -> bool {
 fn without_remarks(name: &str) -> Option<Cow<'_, str>> {
     static REMARK: LazyLock<Regex> =
         LazyLock::new(|| crate::compile(r#"\[[^\[\],"']*\]|\((?:[^(),"']|\([^()]*\))*\)|(?:^| )\*\*[^* ]+\*\*"#));
-    match name.contains(['[', '(', '*']) {
+    match name.bytes().any(|byte| matches!(byte, b'[' | b'(' | b'*')) {
         true => Some(REMARK.replace_all(name, " ")).filter(|rest| !rest.contains("**")),
         false => Some(name.into()),
     }

@@ -50,7 +50,9 @@ impl Selection {
         let action = segments().next().unwrap_or_default();
         let has_word = |words: &[&str]| field_words(action).iter().any(|word| words.contains(&&**word));
         let has_id = |segment: &str| has_id(segment) && !is_name_token(segment) && path.starts_with('/');
-        self.has_name |= self.is_deletion && segments().any(is_name_token);
+        if self.is_deletion && segments().any(is_name_token) {
+            (self.has_name, self.has_condition) = (true, true);
+        }
         // The clinic in `/clinics/7/patients` has many.
         let is_key = |(id, name): (&str, &str)| has_id(id) && (has_things(name) || precedes_person(name));
         self.has_selecting_key |= has_id(action) || segments().zip(segments().skip(1)).any(is_key);
@@ -156,7 +158,10 @@ impl FieldChecker<'_> {
     }
 
     fn is_selecting(&self) -> bool {
-        self.is_in_condition || self.is_in_query || self.found.selection.is_deletion
+        self.is_in_condition
+            || self.is_in_query
+            || self.found.selection.is_deletion
+            || self.path.first().is_some_and(|name| name == "delete")
     }
 
     /// Returns whether the request is an update or a deletion. Any other POST with a condition is more likely a search.
