@@ -292,6 +292,16 @@ async fn a_write_selects_by_ids_and_is_checked_in_graphql_and_in_parts_of_sql() 
             ),
             "range",
         ),
+        (
+            sql(format!(
+                "DELETE FROM patients WHERE NOT EXISTS (SELECT 1 FROM visits) AND name = '{name}'"
+            )),
+            "by a name",
+        ),
+        (
+            sql(format!("UPDATE visits SET seen = 'March 2020' WHERE id = '{visit}'")),
+            "new_dates",
+        ),
         (mutation("patientId: $v", other), "another person"),
         (mutation("note: $v", "called"), "removed a note"),
         (mutation("room: null", ""), "'room'"),
@@ -311,7 +321,7 @@ async fn a_write_selects_by_ids_and_is_checked_in_graphql_and_in_parts_of_sql() 
         (
             patch(
                 format!("visits/{visit}"),
-                json!({"table": "visits", "set": format!("status = 'by {name}'")}),
+                json!({"set": format!("status = 'by {name}'")}),
             ),
             "show unchanged",
         ),
@@ -328,6 +338,16 @@ async fn a_write_selects_by_ids_and_is_checked_in_graphql_and_in_parts_of_sql() 
         sql(format!(
             "UPDATE visits SET note = note || 'unclear where {name} lives' WHERE patient_id = '{other}'"
         )),
+        sql(format!(
+            "UPDATE patients SET status = 'a' WHERE id = '{other}' AND (name = '{name}' OR name IS NULL)"
+        )),
+        sql(format!(
+            "INSERT INTO visits (id) VALUES ('{visit}') ON CONFLICT (id) DO UPDATE SET status = excluded.status, note = note || 'a'"
+        )),
+        (
+            "$clinic/patients/delete".to_owned(),
+            json!({"patient_id": other, "note": format!("{name} <3 days")}),
+        ),
         patch(format!("patients/{other}?name={name}"), status()),
     ] {
         send(write, ["200", "OK"]);

@@ -323,7 +323,7 @@ impl Origin {
             .as_deref()
             .filter(|_| !self.unsafe_fields.is_replaceable)?;
         let stand_ins = self.restored.iter().map(RestoredValue::stand_in);
-        let has_exact_keys = !self.unsafe_fields.selection.lacks_key();
+        let has_exact_keys = !self.unsafe_fields.selection.is_wide;
         let keys: Vec<&str> = stand_ins
             .chain(self.written_path.split('/'))
             .filter(|_| has_exact_keys)

@@ -256,11 +256,15 @@ pub(crate) fn find_all_iso_dates(text: &str) -> impl Iterator<Item = (Range<usiz
     // `22:00:00-06:00:00` is a range after all, and `06:00:00 +1200 mL` has an amount.
     let without_range = |date: regex::Match<'_>| {
         let (day, after) = (date.start()..date.start() + "2026-03-01".len(), &text[date.end()..]);
-        let has_offset = text[day.end..date.end()].contains(['+', '-']);
+        let offset = text[day.end..date.end()]
+            .rsplit_once(['+', '-'])
+            .map(|(_, offset)| offset);
         let rest = after.strip_prefix([':', '-']).unwrap_or_default();
-        let is_range = rest.starts_with(char::is_alphanumeric)
-            && (date.as_str().contains(' ') || has_offset && after.starts_with(':'));
-        match is_range || has_offset && (starts_with_unit(after) || starts_with_short_unit(after)) {
+        let is_range = rest.starts_with(char::is_alphanumeric) && date.as_str().contains(' ')
+            || offset.is_some() && after.starts_with(':') && rest.starts_with(char::is_numeric);
+        let is_amount = offset.is_some_and(|offset| !offset.contains(':') && !offset.starts_with('0'))
+            && (starts_with_unit(after) || starts_with_short_unit(after));
+        match is_range || is_amount {
             true => day,
             false => date.range(),
         }

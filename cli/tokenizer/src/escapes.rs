@@ -11,8 +11,8 @@ const LAYERS_MAX: usize = 4;
 const ENTITY_BYTES_MAX: usize = 12;
 /// The spaces and the dashes that editors put between the groups of a number.
 const NON_BREAKING: [char; 4] = ['\u{a0}', '\u{202f}', '\u{2011}', '\u{2013}'];
-/// What the first byte of a Western European letter becomes if UTF-8 is read as Windows-1252.
-const MISREAD_LEAD: char = 'Ã';
+/// What the first byte of a Latin letter becomes if UTF-8 is read as Windows-1252.
+const MISREAD_LEADS: [char; 3] = ['Ã', 'Ä', 'Å'];
 
 /// The tags with which search engines mark a match, even inside a word.
 pub(crate) const HIGHLIGHTS: [&str; 6] = [
@@ -84,7 +84,7 @@ impl UnescapedText {
                 .match_indices('=')
                 .any(|(start, _)| has_mail_escape(original, start))
             || has_any(&['_']) && original.contains("ais-highlight__")
-            || !original.is_ascii() && (has_any(&NON_BREAKING) || has_any(&[MISREAD_LEAD]));
+            || !original.is_ascii() && (has_any(&NON_BREAKING) || has_any(&MISREAD_LEADS));
         if !may_have_escape {
             return None;
         }
@@ -111,7 +111,10 @@ impl UnescapedText {
                 '%' => take_encoded_bytes(rest, |text| text.strip_prefix('%')),
                 '&' => take_entity(rest),
                 '=' => take_mail_letter(rest),
-                MISREAD_LEAD => take_misread_letter(rest),
+                // In `MÄKELÄ…`, the letter is meant.
+                sign if MISREAD_LEADS.contains(&sign) => take_misread_letter(rest).filter(|(_, after)| {
+                    sign == 'Ã' || text.ends_with(char::is_lowercase) || after.starts_with(char::is_lowercase)
+                }),
                 _ => None,
             };
             let (sign, after) = escape.unwrap_or((first, &rest[first.len_utf8()..]));

@@ -319,7 +319,8 @@ impl KnownValues {
             name.split(' ')
                 .filter(|part| !is_single_character(part))
                 .for_each(|part| find(part, ValueClass::Name, &mut names));
-            let ranges = find_single_characters(&name, &[], text).filter(|range| has_form_of_address(text, range));
+            let ranges = find_single_characters(&name, &[], text)
+                .filter(|range| has_form_of_address(text, range) || text[range.end..].starts_with(['说', '诉', 'は']));
             names.extend(ranges.map(|range| Finding::new(range, known.replacement(ValueClass::Name))));
         }
         let parts = known

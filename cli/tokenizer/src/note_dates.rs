@@ -26,7 +26,7 @@ const WORDS_BEFORE_DAY: &str = "after and appointment before between born by dat
                                 visit mon tue wed thu fri sat sun";
 
 /// The verbs after which a number is more likely a result.
-const RESULT_VERBS: &str = "averaged consumed counted gained graded measured needed peaked rated reached required scored showed \
+const RESULT_VERBS: &str = "averaged consumed counted dispensed gained graded measured missed needed peaked rated reached required scored showed \
                             smoked staged totaled totalled used walked weighed";
 
 /// A date in a note.
@@ -73,13 +73,16 @@ impl NamedDate {
             .next()
             .unwrap_or_default();
         // `U/S` is an ultrasound, and `U/A` a urinalysis.
-        let has_short_unit = starts_with_short_unit(after) && !after.starts_with(" U/S") && !after.starts_with(" U/A")
+        let has_short_unit = date.ends_with("2000")
+            && starts_with_short_unit(after)
+            && !after.starts_with(" U/S")
+            && !after.starts_with(" U/A")
             || ["cGy", "grams"].contains(&next_word);
         let is_year = YEARS.contains(&self.day.year())
             && !starts_with_unit(after)
             && !["g", "hours", "hrs"].contains(&next_word)
             && !(date.ends_with("2000") && is_counted(next_word))
-            && !(date.ends_with('0') && has_short_unit);
+            && !has_short_unit;
         let without_year = date.trim_end_matches(|sign: char| sign.is_ascii_digit());
         let length = match !is_year && without_year.ends_with(char::is_whitespace) {
             true => without_year.trim_end().trim_end_matches(',').len(),
@@ -369,9 +372,13 @@ fn is_number_of_item(text: &str, range: Range<usize>) -> bool {
         .strip_suffix('.')
         .and_then(|number| number.parse::<u8>().ok());
     let follows_item = |previous: u8| {
-        before
-            .lines()
-            .any(|line| line.trim_start().starts_with(&format!("{previous}. ")))
+        let mut rests = before
+            .split_whitespace()
+            .filter_map(|word| word.strip_prefix(&previous.to_string()));
+        rests.any(|rest| {
+            rest.strip_prefix(['.', ')'])
+                .is_some_and(|item| !item.starts_with(char::is_numeric))
+        })
     };
     before.rsplit('\n').next().is_some_and(|line| line.trim().is_empty())
         && number.is_some_and(|number| number == 1 || follows_item(number.saturating_sub(1)))

@@ -328,7 +328,7 @@ pub(crate) fn has_word_of_name(name: &str) -> bool {
 /// Returns `name` without remarks such as `(deceased)`, `[binary data]` and `**VIP**`, unless asterisks mask its letters.
 fn without_remarks(name: &str) -> Option<Cow<'_, str>> {
     static REMARK: LazyLock<Regex> =
-        LazyLock::new(|| crate::compile(r#"\[[^\[\],"']*\]|\((?:[^(),"']|\([^()]*\))*\)|(?:^| )\*\*[^* ]+\*\*"#));
+        LazyLock::new(|| crate::compile(r#"\[[^\[\],"']*\]|\((?:[^(),"']|\([^()]*\))*\)|(?:^| )\*\*[^* ][^*]*\*\*"#));
     match name.bytes().any(|byte| matches!(byte, b'[' | b'(' | b'*')) {
         true => Some(REMARK.replace_all(name, " ")).filter(|rest| !rest.contains("**")),
         false => Some(name.into()),

@@ -490,6 +490,7 @@ fn with_word_for_person_first(name: &str) -> Cow<'_, str> {
 fn is_longer_patient_key(name: &str) -> bool {
     const ENDINGS: [&str; 10] = [
         "guid",
+        "uuid",
         "id",
         "key",
         "link",
@@ -498,7 +499,6 @@ fn is_longer_patient_key(name: &str) -> bool {
         "ref",
         "reference",
         "sk",
-        "uuid",
     ];
     if name.len() <= "patient_id".len()
         || name.len() > NAME_BYTES_MAX
@@ -506,7 +506,18 @@ fn is_longer_patient_key(name: &str) -> bool {
     {
         return false;
     }
-    let words = field_words(name);
+    let mut words = field_words(name);
+    // Databases fold names to one case.
+    if let [word] = &*words
+        && let Some((stem, ending)) = ENDINGS
+            .iter()
+            .find_map(|ending| Some((word.strip_suffix(ending)?, *ending)))
+        && let Some((before, after)) = stem
+            .split_once("patient")
+            .filter(|(before, _)| !["in", "out"].contains(before))
+    {
+        words = [before, "patient", after, ending].map(str::to_owned).into();
+    }
     let is_patient = |word: &String| matches!(word.strip_prefix("patient"), Some("" | "en" | "profile" | "record"));
     let names_other = |word: &String| {
         has_things(word) || is_shared_by_people(word) || is_word_for_relative(word) || has_own_ids(word)

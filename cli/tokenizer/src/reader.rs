@@ -87,7 +87,7 @@ pub struct RecordReader {
 /// Returns whether a last line with one cell is neither a row with another separator, nor an id where the file was cut off,
 /// nor the rest of a note in the last of the `columns`.
 fn could_be_footer(text: &str, columns: &Columns) -> bool {
-    const WORDS: &str = "confidential end exported generated page printed record records report row rows total";
+    const WORDS: &str = "confidential created downloaded end exported generated page printed record records report row rows source total";
     let follows_note = columns
         .names
         .last()
@@ -99,7 +99,10 @@ fn could_be_footer(text: &str, columns: &Columns) -> bool {
     };
     !text.contains([',', ';', '\t', '|'])
         && (text.contains(' ') || !text.contains(char::is_numeric))
-        && (!follows_note || !text.contains(char::is_alphabetic) || has_word())
+        && (!follows_note
+            || !text.contains(char::is_alphabetic)
+            || text.starts_with('(') && text[1..].starts_with(char::is_numeric)
+            || has_word())
 }
 
 /// Returns whether a cell is like `UInt64` or `Nullable(String)`, as in the second row of some of ClickHouse's formats.

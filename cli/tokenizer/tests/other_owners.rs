@@ -336,6 +336,8 @@ fn a_note_loses_the_parts_of_a_name_without_spaces_and_a_misread_name() {
         ("王小明", "王先生复诊，小明吃王不留行", "_先生复诊，_吃王不留行"),
         ("高明华", "血钾：高", "血钾：高"),
         ("長谷川翔", "長谷川さん、翔くん", "_さん、_くん"),
+        ("Lech Wałęsa", "Pan WaÅ‚Ä™sa came", "Pan_came"),
+        ("王小明", "王说头痛", "_说头痛"),
         ("김민수", "민수 님이 내원함", "_님이 내원함"),
         ("Jürgen Müller", "Herr MÃ¼ller came", "Herr_came"),
     ] {

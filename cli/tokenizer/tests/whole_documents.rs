@@ -41,6 +41,7 @@ fn a_visits_id_is_no_patients_beside_a_longer_key() {
         "dim_patient_id",
         "patient_record_id",
         "patienten_id",
+        "DIMPATIENTID",
         "patient_reference",
         "related_patient",
         "PatientDurableKey",

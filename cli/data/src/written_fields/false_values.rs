@@ -48,7 +48,11 @@ impl FieldChecker<'_> {
     /// Notes a `text` that a statement gives to a `field` for dates, if it is like a date in an unknown format. Any other number
     /// is more likely a part of a computation, as in `now() + interval '30 days'`.
     pub(super) fn note_unreadable_date(&mut self, field: &str, text: &str) {
-        static DATE: LazyLock<Regex> = LazyLock::new(|| compile(r#"^["']?(?:[0-9]+(?:[-./ ]+[0-9]+){2}|[0-9]{6})"#));
+        static DATE: LazyLock<Regex> = LazyLock::new(|| {
+            compile(
+                r#"^["']?(?:[0-9]+(?:[-./ ]+[0-9]+){2}|[0-9]{6}|(?:[A-Za-z]+ |[0-9]{1,2}[ ./](?:[IVX]+ )?)(?:19|20)[0-9]{2})"#,
+            )
+        });
         if !self.is_in_read && !self.may_be_search && DATE.is_match(text) {
             let place = DatePlace {
                 parents: &[],

@@ -169,7 +169,7 @@ impl<'a> FieldChecker<'a> {
         if self.found.is_certain_write || !only_finds_records(path) {
             self.found.dates.add_path(self.tokenizer.rules(), path);
         }
-        self.found.selection.add_path(path);
+        self.found.selection.add_path(path, self.found.is_certain_write);
         self.note_owners_in_path(path);
         let pairs = path.split('/').zip(path.split('/').skip(1));
         let is_personal = |restored: &&RestoredValue| {

@@ -27,7 +27,7 @@ impl Action {
     pub(super) fn of_path(path: &str) -> Self {
         const VERBS: &str = "assign clone copy duplicate merge move reassign relink transfer";
         /// These only describe such an action.
-        const NOUNS: &str = "check history log preview request requests search status";
+        const NOUNS: &str = "check find history log preview request requests search status";
         let segments: Vec<&str> = path.trim_end_matches('/').rsplit(['/', ':']).take(3).collect();
         let is_move = |action: &str| {
             let words = field_words(action);
@@ -101,7 +101,10 @@ impl FieldChecker<'_> {
                 .chain([field])
                 .any(names_other_person)
         };
-        let may_be_owner = self.action == Action::Move || is_change && !has_other_person();
+        let may_be_owner = self.action == Action::Move
+            || is_change && !has_other_person()
+            || text.contains("Patient/")
+            || ["for", "subject"].contains(&field);
         let may_be_relation = !text.contains([' ', ','])
             && (has_owner
                 || may_be_owner && (!rules.have_rule_for(field) || rules.is_own_key(field) || field == "reference"));
@@ -199,7 +202,8 @@ fn is_owner_field(field: &str, rules: &Rules) -> bool {
 
 /// Returns whether a member such as `referred_by` or `guarantor_id` has another person than its record's.
 fn names_other_person(name: &str) -> bool {
-    const ROLES: &str = "by companion donor duplicate guarantor merged recipient referrer referring with witness";
+    const ROLES: &str = "author by carer cc companion donor duplicate guarantor holder household interpreter merged payer \
+                         recipient referrer referring subscriber with witness";
     field_words(name)
         .iter()
         .any(|word| ROLES.split(' ').any(|role| role == word))

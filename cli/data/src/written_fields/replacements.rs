@@ -1,5 +1,6 @@
 //! Notes the records, lists and objects that a write replaces.
 
+use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use regex::Regex;
@@ -58,12 +59,14 @@ impl FieldChecker<'_> {
     /// Notes the `values` of the statement `sql` that replace a hidden note, or clear another hidden value.
     pub(super) fn check_replaced_columns(&mut self, sql: &str, values: &[StoredValue]) {
         // An upsert takes its new values from the row that it could not insert.
-        static UPSERT: LazyLock<Regex> = LazyLock::new(|| compile(r"(?i-u)=\s*(?:excluded\.|values\s*\()"));
-        let is_upsert = !values.is_empty() && UPSERT.is_match(sql);
-        for value in values
-            .iter()
-            .filter(|value| value.is_update && (value.sources.is_empty() || is_upsert))
-        {
+        static UPSERT: LazyLock<Regex> =
+            LazyLock::new(|| compile(r#"(?i-u)(\w+)["`]?\s*=\s*(?:excluded\.|values\s*\()"#));
+        let upserts = UPSERT.captures_iter(if values.is_empty() { "" } else { sql });
+        let upserted: BTreeSet<&str> = upserts.map(|parts| parts.extract::<1>().1[0]).collect();
+        let is_replaced = |value: &StoredValue| {
+            value.sources.is_empty() || value.column.as_deref().is_some_and(|column| upserted.contains(column))
+        };
+        for value in values.iter().filter(|value| value.is_update && is_replaced(value)) {
             let Some(column) = value.column.as_deref() else {
                 continue;
             };

@@ -4,9 +4,9 @@
 use std::sync::LazyLock;
 
 use regex::{Captures, Regex};
-use symbolon_tokenizer::field_names::precedes_person;
+use symbolon_tokenizer::field_names::{is_shared_by_people, precedes_person};
 use symbolon_tokenizer::json::Value;
-use symbolon_tokenizer::{field_words, find_tokens, is_name_token};
+use symbolon_tokenizer::{field_words, find_tokens, is_integer_stand_in, is_name_token};
 
 use super::FieldChecker;
 use crate::named_people::{compile, has_things, without_comments};
@@ -24,7 +24,7 @@ pub(crate) struct Selection {
     /// Whether the path or a condition has the key of a record, or a person's id.
     has_selecting_key: bool,
     /// Whether a negation or an alternative reaches other records than that key's.
-    is_wide: bool,
+    pub(crate) is_wide: bool,
     /// Whether a key stands among the other values.
     has_other_key: bool,
     /// Whether a condition has the token of a name or an address.
@@ -44,8 +44,9 @@ impl Selection {
         self.has_name && self.lacks_key()
     }
 
-    /// Notes what the `path` of the write says, or the name of its tool.
-    pub(crate) fn add_path(&mut self, path: &str) {
+    /// Notes what the `path` of the write says, or the name of its tool. Unless it `is_certain_write`, it may create
+    /// a record.
+    pub(crate) fn add_path(&mut self, path: &str, is_certain_write: bool) {
         let segments = || path.trim_end_matches('/').rsplit('/');
         let action = segments().next().unwrap_or_default();
         let has_word = |words: &[&str]| field_words(action).iter().any(|word| words.contains(&&**word));
@@ -54,11 +55,14 @@ impl Selection {
             (self.has_name, self.has_condition) = (true, true);
         }
         // The clinic in `/clinics/7/patients` has many.
-        let is_key = |(id, name): (&str, &str)| has_id(id) && (has_things(name) || precedes_person(name));
+        let is_key = |(id, name): (&str, &str)| {
+            let is_stand_in = id.starts_with("TKN-") || is_integer_stand_in(id);
+            has_id(id) && (has_things(name) || precedes_person(name) || is_stand_in && !is_shared_by_people(name))
+        };
         self.has_selecting_key |= has_id(action) || segments().zip(segments().skip(1)).any(is_key);
         self.is_deletion |= has_word(&["delete", "destroy", "remove"]);
         self.is_for_many |=
-            has_word(&["all", "many"]) || path.starts_with('/') && action.ends_with('s') && has_things(action);
+            has_word(&["all", "many"]) || is_certain_write && action.ends_with('s') && has_things(action);
     }
 }
 
@@ -69,15 +73,24 @@ impl FieldChecker<'_> {
             return;
         }
         if is_condition {
-            return self.note_condition(text);
+            return self.note_condition(text, &with_blank_strings(text, false));
         }
         let names = || self.path.iter().flat_map(|name| name.split("__")).chain([field]);
         if !self.is_selecting() {
             self.found.selection.has_other_key |= names().any(|name| self.notes.is_key(name));
             return;
         }
+        // A deletion can state its reason, and have the key of its record under any name.
+        let is_plain_argument = !self.is_in_condition && !self.is_in_query;
+        if is_plain_argument && self.has_note(field) {
+            return;
+        }
         let has_key = (text.contains(char::is_numeric) || self.has_stand_in(text))
-            && names().any(|name| self.selects_one_person(name));
+            && names().any(|name| self.selects_one_person(name))
+            || is_plain_argument
+                && !is_name_token(text)
+                && self.notes.was_shown_for_one_person(text)
+                && !self.is_replaced(field);
         // A query can also have options.
         let has_condition = self.is_in_condition
             || self.found.selection.is_deletion
@@ -94,13 +107,14 @@ impl FieldChecker<'_> {
         }
         self.note_operator_among(members.iter().map(|(_, value)| value));
         let is_range = |(name, value): &(String, Value)| is_ordering(name) && self.has_stand_in(&value.to_json());
+        let has_key = members.iter().any(|(name, _)| self.selects_one_person(name));
         // Beside a key, `status=neq.done` only narrows the selection.
         let widens_key = |member @ (name, _): &(String, Value)| {
             let mut names = self.path.iter().map(String::as_str).chain(name.split("__"));
             let is_alternative = ["not", "or"]
                 .iter()
                 .any(|word| name.trim_start_matches(['$', '_']).eq_ignore_ascii_case(word));
-            widens_selection(member) && (is_alternative || names.any(|name| self.selects_one_person(name)))
+            widens_selection(member) && (is_alternative && !has_key || names.any(|name| self.selects_one_person(name)))
         };
         let (has_range, is_wide) = (members.iter().any(is_range), members.iter().any(widens_key));
         self.found.selection.has_range |= has_range;
@@ -129,13 +143,14 @@ impl FieldChecker<'_> {
                 clause.end()
             };
             // An `INSERT` can check that nobody has the name yet.
-            if !clause
-                .as_str()
-                .trim_start()
-                .to_ascii_lowercase()
-                .starts_with("not exists")
-            {
-                self.note_condition(&statement[clause.start()..position]);
+            let begins_with = |code: &str, word: &str| {
+                code.trim_start()
+                    .get(..word.len())
+                    .is_some_and(|start| start.eq_ignore_ascii_case(word))
+            };
+            let start = code[..clause.start()].rfind(';').map_or(0, |end| end + 1);
+            if !(begins_with(&code[start..], "insert") && begins_with(clause.as_str(), "not exists")) {
+                self.note_condition(&statement[clause.start()..position], &code[clause.start()..position]);
             }
         }
     }
@@ -176,24 +191,27 @@ impl FieldChecker<'_> {
         self.notes.is_key(name) || self.tokenizer.rules().name_person(name) || name == "identifier"
     }
 
-    fn note_condition(&mut self, condition: &str) {
+    /// Notes a `condition`, which is `code` without its strings.
+    fn note_condition(&mut self, condition: &str, code: &str) {
         static EQUALITY: LazyLock<Regex> = LazyLock::new(|| {
             compile(
                 r#"(?i-u)(\w+)["`\]]?(?:\s*==?\s*(?:['\d$?:@%]|TKN|"(?u:[^"]*"(?:[^.]|$)))|\s+eq\s|\s+in\s*\(\s*['\d$?:]|\s*:\s*(?:["$\d]|\{\s*_?(?:eq|equals|in)\b))"#,
             )
         });
         static ALTERNATIVE: LazyLock<Regex> = LazyLock::new(|| compile(r"(?i-u)\b_?or\b"));
-        static SUBQUERY: LazyLock<Regex> = LazyLock::new(|| compile(r"(?i-u)\(\s*select\b"));
-        // The keys in a subquery usually only join its tables.
-        let code = with_blank_strings(condition, false);
-        let code = SUBQUERY.split(&code).next().unwrap_or_default();
+        // The keys in a subquery usually only join its tables, and alternatives in brackets do not widen the rest.
+        static GROUP: LazyLock<Regex> = LazyLock::new(|| {
+            let content = r"(?:[^()]|\([^()]*\))*";
+            compile(&format!(r"(?i)\((?:\s*select\s|{content}\sor\s){content}\)"))
+        });
+        let code = GROUP.replace_all(code, "()");
         let has_key = EQUALITY
-            .captures_iter(code)
+            .captures_iter(&code)
             .any(|parts| self.selects_one_person(&parts[1]));
         let selection = &mut self.found.selection;
         selection.has_condition = true;
         selection.has_selecting_key |= has_key;
-        selection.is_wide |= ALTERNATIVE.is_match(code);
+        selection.is_wide |= ALTERNATIVE.is_match(&code);
         self.note_stand_ins_in(condition);
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use symbolon_tokenizer::json::Value;
-use symbolon_tokenizer::{RestoredValue, is_name_token};
+use symbolon_tokenizer::{RestoredValue, Rules, is_name_token};
 
 use super::{FieldChecker, SEARCH_FIELDS};
 use crate::fhir_patches::has_inline_resource;
@@ -22,7 +22,9 @@ impl FieldChecker<'_> {
     /// Checks the values for the placeholders of the statements among the members of a `request`.
     pub(super) fn check_statements(&mut self, request: &Value) {
         let Value::Object(members) = request else { return };
-        if let Some(statement) = assembled_statement(request).filter(|_| !self.is_in_read && !self.may_be_search) {
+        if let Some(statement) =
+            assembled_statement(request, self.tokenizer.rules()).filter(|_| !self.is_in_read && !self.may_be_search)
+        {
             self.check_text("sql", &statement);
             self.check_bound_values(&statement, request);
         }
@@ -214,12 +216,17 @@ impl FieldChecker<'_> {
     }
 }
 
-/// Returns the statement that a tool makes of a `table` and arguments such as `set` and `where`, or `columns` and `values`.
-fn assembled_statement(arguments: &Value) -> Option<String> {
+/// Returns the statement that a tool makes of arguments such as `set` and `where`, or `columns` and `values`.
+fn assembled_statement(arguments: &Value, rules: &Rules) -> Option<String> {
     let text = |names: &[&str]| names.iter().find_map(|name| arguments.member(name)?.as_text());
-    text(&["table", "table_name", "tableName"])?;
-    if let Some(assignments) =
-        text(&["set", "set_clause", "setClause", "updates", "assignments"]).filter(|text| text.contains('='))
+    // A note can be called `updates` too, and a pivot table has columns and values.
+    let has_field = |code: &str| names_in(code).any(|name| rules.have_rule_for(name));
+    let assigns_field = |code: &&str| {
+        code.split(',')
+            .filter_map(|part| part.split_once('='))
+            .any(|(column, _)| has_field(column))
+    };
+    if let Some(assignments) = text(&["set", "set_clause", "setClause", "updates", "assignments"]).filter(assigns_field)
     {
         let condition = text(&["where", "where_clause", "whereClause", "condition"]).filter(|text| !text.is_empty());
         let clause = condition
@@ -227,7 +234,11 @@ fn assembled_statement(arguments: &Value) -> Option<String> {
             .unwrap_or_default();
         return Some(format!("UPDATE records SET {assignments}{clause}"));
     }
-    let (columns, values) = (text(&["columns"])?.trim_matches(['(', ')']), text(&["values"])?);
+    let columns = text(&["columns"])
+        .filter(|columns| has_field(columns))?
+        .trim_matches(['(', ')']);
+    let values = text(&["values"])
+        .filter(|values| values.contains(|sign: char| sign.is_numeric() || "'\"?:%".contains(sign)))?;
     Some(match values.starts_with('(') {
         true => format!("INSERT INTO records ({columns}) VALUES {values}"),
         false => format!("INSERT INTO records ({columns}) VALUES ({values})"),
