@@ -14,6 +14,9 @@ const FORMATS: [&[&str]; 6] = [
     &["YYYYMMDD"],
 ];
 
+/// The share of the best format's dates that makes another one a rival. A few mistyped dates must not decide between them.
+const NEAR_TIE_PERCENT: usize = 95;
+
 /// Returns `kind` with the format of `values`, if most of them are dates. `name` is the field's.
 pub(crate) fn guess_date(kind: &str, name: &str, values: &[String]) -> Option<Guess> {
     let count = |is_match: &dyn Fn(&str) -> bool| values.iter().filter(|value| is_match(value)).count();
@@ -41,17 +44,29 @@ pub(crate) fn guess_date(kind: &str, name: &str, values: &[String]) -> Option<Gu
             // A `time` with nine digits is more likely a duration than a day before 2001.
             let is_duration =
                 value.len() == *digit_counts.start() && kind == "date" && name.to_lowercase().ends_with("time");
-            digit_counts.contains(&value.len()) && value.parse::<i64>().is_ok() && !is_duration
+            // A measured `time` can be round, and one such as 2603011230 would be after 2049.
+            let is_implausible = name.to_lowercase().ends_with("time")
+                && value.len() == *digit_counts.end()
+                && (value >= "25" || format == "unix" && value.ends_with("000000"));
+            digit_counts.contains(&value.len()) && value.parse::<i64>().is_ok() && !is_duration && !is_implausible
         };
         if names_time && is_majority(count(&is_unix_time)) && !is_majority(count(&begins_with_date)) {
             return Some(Guess::Kind(format!("{kind} {format}")));
         }
     }
     let unambiguous_count = count(&|value| is_date(value, None));
-    // A version such as 4.2.10 fits a format too.
-    let may_be_version = ["version", "firmware", "software", "revision"]
-        .iter()
-        .any(|word| name.to_lowercase().contains(word));
+    // A version such as 4.2.10 and a code such as 07.10.00 fit a format too.
+    let may_be_code = [
+        "version",
+        "firmware",
+        "software",
+        "revision",
+        "code",
+        "diagnosis",
+        "icd",
+    ]
+    .iter()
+    .any(|word| name.to_lowercase().contains(word));
     // The doses 14-8-10 fit a format too. Programs that write dates with hyphens pad them.
     let may_be_doses = count(&|value| value.len() < "01-01-26".len() && value.matches('-').count() == 2) > 0;
     // So does 8/6/10, which only the field's name tells from a date.
@@ -61,7 +76,7 @@ pub(crate) fn guess_date(kind: &str, name: &str, values: &[String]) -> Option<Gu
     let is_doubtful = |formats: &[&str]| {
         formats == ["YYYYMMDD"]
             || names_doses && count(&|value| value.len() > "01/01/26".len()) == 0
-            || may_be_version && formats.contains(&"DD.MM.YY")
+            || may_be_code && formats.contains(&"DD.MM.YY")
             || may_be_doses && formats.contains(&"YY-MM-DD")
     };
     for formats in FORMATS.iter().filter(|formats| names_time || !is_doubtful(formats)) {
@@ -71,7 +86,10 @@ pub(crate) fn guess_date(kind: &str, name: &str, values: &[String]) -> Option<Gu
             .collect();
         let highest = counts.iter().max().copied().unwrap_or_default();
         if is_majority(highest) && highest > unambiguous_count {
-            let best = formats.iter().zip(counts).filter(|(_, count)| *count == highest);
+            let best = formats
+                .iter()
+                .zip(counts)
+                .filter(|(_, count)| 100 * count >= NEAR_TIE_PERCENT * highest);
             let kinds: Vec<String> = best.map(|(format, _)| format!("{kind} {format}")).collect();
             return Some(if let [kind] = &*kinds {
                 Guess::Kind(kind.clone())

@@ -137,7 +137,12 @@ impl KnownPerson {
         if let Some(part) = part.filter(|_| name.contains([' ', '-'])) {
             self.add(ValueClass::NamePart(part), name);
         }
-        let is_whole = || name.contains([' ', ',', '^']) || name.contains(is_unspaced);
+        let lacks_surname = || {
+            [" nan", " NULL", " null", " None", " undefined"]
+                .iter()
+                .any(|marker| name.ends_with(marker))
+        };
+        let is_whole = || name.contains([' ', ',', '^']) && !lacks_surname() || name.contains(is_unspaced);
         let is_complete = self.has_given_name && self.has_family_name;
         if is_complete || is_marker(name) || !is_new && !self.names().any(|known| known == fold(name)) {
             return;

@@ -315,10 +315,11 @@ pub(crate) fn has_word_of_name(name: &str) -> bool {
     ];
     let is_marker =
         |word: &str| MARKERS.contains(&word) || TITLES.contains(&word) || !word.contains(char::is_alphabetic);
-    // These are like an email address, `#REF!` and `System.Object []`.
+    // These are like an email address, `#REF!`, `System.Object []` and `CXXXXX`.
     let is_other_value = name.contains('@') && !name.contains(' ')
         || name.starts_with(['#', '=', '<', '$'])
         || name.starts_with("system.")
+        || name.contains("xxx")
         || is_encoded(name);
     without_remarks(name).is_some_and(|name| {
         !is_other_value && (name == "na" || name.contains(is_unspaced) || !words(&name).all(is_marker))

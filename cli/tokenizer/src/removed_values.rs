@@ -162,17 +162,18 @@ fn kind_by_ending(name: &str) -> Option<Kind> {
         || GENERAL_PARTS.iter().any(|part| ends_with_word(stem, part)) && !is_of_other();
     // `toxicity` is no place.
     let is_place = || {
-        [
-            "postalcode",
-            "postal code",
-            "postcode",
-            "town",
-            "place_of_birth",
-            "place of birth",
-        ]
-        .iter()
-        .any(|end| ends_with_word(name, end))
-            || ["city", "village", "zip"]
+        ends_with_word(stem, "street")
+            || [
+                "postalcode",
+                "postal code",
+                "postcode",
+                "town",
+                "place_of_birth",
+                "place of birth",
+            ]
+            .iter()
+            .any(|end| ends_with_word(name, end))
+            || ["city", "suburb", "village", "zip"]
                 .iter()
                 .any(|end| ends_with_word(name, end) && field_words(name).last().is_some_and(|word| word == end))
     };
@@ -200,7 +201,7 @@ fn is_named_relative(name: &str, value: &str) -> bool {
     value.contains(' ')
         && value.split(' ').all(is_name)
         && !is_remark(value)
-        && ["emergencycontact", "nextofkin", "nok", "spouse"].contains(&&*normalize(name))
+        && ["emergencycontact", "guardian", "nextofkin", "nok", "spouse"].contains(&&*normalize(name))
 }
 
 /// Returns whether the value of an unknown field is probably a phone number, an address or a record number.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::document::{Field, Part};
 use crate::envelopes::{is_class_of_error, is_cursor};
 use crate::fhir::identifier_of_patient;
-use crate::field_names::is_foreign_key;
+use crate::field_names::{is_foreign_key, refers_to_relative};
 use crate::json::{Scalar, Value};
 use crate::keys::KeyVersion;
 use crate::name_owners::class_of_thing_name;
@@ -29,7 +29,9 @@ impl Planner<'_> {
             _ if matches!(rule.kind, Kind::Text | Kind::Link) && value.is_boolean() && !place.is_fhir => Kind::Keep,
             // This cursor ends a list, and this foreign key leads nowhere.
             // A thing's own id must stay too, or they would not join.
-            _ if (place.is_record_id || matches!(rule.kind, Kind::Id | Kind::IntegerId))
+            _ if (place.is_record_id
+                || matches!(rule.kind, Kind::Id | Kind::IntegerId)
+                || rule.kind == Kind::OtherPerson && refers_to_relative(&rule.field))
                 && keeps_missing_values
                 && matches!(value.as_str(), "0" | "-1")
                 && (is_cursor(&rule.field) || is_foreign_key(&rule.field) || is_named_id(&rule.field)) =>

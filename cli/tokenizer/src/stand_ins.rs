@@ -487,6 +487,7 @@ impl<'a> StandInWriter<'a> {
                 if shift == Shift::Earlier
                     && version == KeyVersion::Two
                     && matches!(value.len(), 4 | 7)
+                    && value.starts_with(char::is_numeric)
                     && field.rule.date_format.is_none()
                 {
                     self.tokenizer.notices.add(NoticeKind::PartialDate, &field.rule.field);

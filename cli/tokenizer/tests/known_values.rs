@@ -159,7 +159,7 @@ fn a_parameter_whose_date_is_removed_says_so() {
 fn run_with_forgotten_patients() -> Run {
     let mut run = fhir_set();
     let names: Vec<String> = (0..200)
-        .map(|number| format!("{number}{}", "x".repeat(1_000)))
+        .map(|number| format!("{number}{}", "a".repeat(1_000)))
         .collect();
     for id in 0..150 {
         run.json(

@@ -349,3 +349,14 @@ fn the_id_of_people_in_a_wrapper_gets_the_rule_for_any_id() {
         "{rules}"
     );
 }
+
+#[test]
+fn a_mistyped_date_a_code_or_a_phone_number_decides_nothing() {
+    let stays = format!("patient_id,seen\n{}1,31/04/25\n", "1,15/03/25\n".repeat(40));
+    assert!(propose(&stays).contains("date DD/MM/YYYY or date YY/MM/DD"));
+    assert!(!propose("patient_id,diagnosis,visit_time\n1,07.10.00,2603011230\n").contains("=date"));
+    assert_eq!(
+        propose("Patient Number,Name,Contact No\n7001,Ann Jones,9845012345\n"),
+        "Contact No or Patient Number?"
+    );
+}

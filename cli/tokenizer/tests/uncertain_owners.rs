@@ -275,6 +275,7 @@ fn a_mask_or_a_hash_in_place_of_a_name_does_not_let_notes_pass() {
         ("[binary data]", false),
         ("(not given)", false),
         ("missing", false),
+        ("CXXXXXXX", false),
         ("**REDACTED**", false),
         ("[binary data (12 bytes)]", false),
         ("Ann K*******", false),

@@ -1,7 +1,7 @@
 //! The parts of a document follow its person, wherever that stands.
 
 use serde_json::json;
-use symbolon_tokenizer::KeyVersion;
+use symbolon_tokenizer::{KeyVersion, Rule};
 
 use crate::{Run, rules};
 
@@ -56,4 +56,23 @@ fn a_visits_id_is_no_patients_beside_a_longer_key() {
 fn a_count_of_patient_ids_needs_no_key() {
     let shown = stored_run().json(&json!([{"diagnosis": "B20", "count": {"patient_id": 2}}]));
     assert_eq!(shown, json!([{"diagnosis": "B20"}]));
+}
+
+#[test]
+fn people_without_a_mother_do_not_share_one() {
+    let mut run = Run::with_keys(rules("id=person; mother_id=person other"), false, KeyVersion::Two);
+    assert_eq!(run.json(&json!({"id": 7, "mother_id": 0}))["mother_id"], 0);
+}
+
+#[test]
+fn a_rule_for_an_element_that_its_resource_lacks_is_noticed() {
+    let may_apply = |field| Rule::new(field, "remove").unwrap().may_apply_to_fhir();
+    assert_eq!(
+        ["Observation.value", "Pateint.gender", "Patient.state"].map(may_apply),
+        [false; 3]
+    );
+    assert_eq!(
+        ["Condition", "Patient.address.state", "valueQuantity.value"].map(may_apply),
+        [true; 3]
+    );
 }

@@ -26,9 +26,10 @@ use crate::rules::{Rules, normalize};
 const VALUES_MAX: usize = 1_000;
 const FIELDS_MAX: usize = 2_000;
 
-/// The ids that say whose record it is if the field with a word for people is empty, or has a name.
+/// The ids that say whose record it is if the field with a word for people is empty, has a name, or can be a
+/// phone number or a clerk.
 const RIVALS: &str = "recordid studyid participantid accountno accountnumber accountid chartno chartnumber \
-                      medicalrecordno medicalrecordnumber patientnumber";
+                      medicalrecordno medicalrecordnumber patientnumber hospitalno hospitalnumber nhsno nhsnumber";
 /// The ends of words that only seem to name an id when they are written in capitals.
 const WORDS_WITH_ID: [&str; 7] = ["OID", "PAID", "CAID", "COVID", "VALID", "FLUID", "ACID"];
 
@@ -377,7 +378,10 @@ impl Sample {
                 field.is_person
                     && (3 * field.empty_count > field.values.len() || field.mostly(|value| value.contains([' ', ','])))
             };
-            let has_rivals = fields().any(is_unreliable);
+            let is_doubtful = |field: &SampleField| {
+                field.is_person && ["contact", "contactno", "contactnr", "user"].contains(&&*normalize(&field.name))
+            };
+            let has_rivals = fields().any(|field| is_unreliable(field) || is_doubtful(field));
             let is_candidate = |position: &&usize| {
                 self.fields.get(**position).is_some_and(|field| {
                     let is_own_id = normalize(&field.name) == "id" || is_renamed_id(&field.name);

@@ -172,9 +172,14 @@ impl Rule {
         matches!(self.kind, Kind::Keep | Kind::Person(PersonForm::Keep))
     }
 
-    /// Returns whether the field ends with the name of a resource or an element of FHIR.
+    /// Returns whether the field is a path of FHIR. An element that follows its resource must be directly in that.
     pub fn may_apply_to_fhir(&self) -> bool {
-        Definition::has_name(&normalize(self.field.rsplit('.').next().unwrap_or_default()))
+        let mut names = self.field.split('.');
+        let (first, second) = (names.next().unwrap_or_default(), names.next());
+        let fits_resource = Definition::of_resource(first)
+            .zip(second)
+            .is_none_or(|(resource, name)| resource.element(name).is_some());
+        fits_resource && self.field.split('.').all(|name| Definition::has_name(&normalize(name)))
     }
 
     /// Returns whether the field is free text, in which unknown names stay.
