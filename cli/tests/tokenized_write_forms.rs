@@ -302,6 +302,43 @@ async fn a_write_selects_by_ids_and_is_checked_in_graphql_and_in_parts_of_sql() 
             sql(format!("UPDATE visits SET seen = 'March 2020' WHERE id = '{visit}'")),
             "new_dates",
         ),
+        (
+            patch(format!("patients/{other}"), json!({"visits": {"add": [visit, visit]}})),
+            "another person",
+        ),
+        (
+            (
+                "$clinic/rpc".to_owned(),
+                json!({"method": "visits.move", "params": {"id": visit, "to": other}}),
+            ),
+            "another person",
+        ),
+        (
+            sql(format!(
+                "UPDATE visits SET patient_id = (SELECT id FROM patients LIMIT 1) WHERE id = '{visit}'"
+            )),
+            "another person",
+        ),
+        (
+            sql(format!(
+                "UPDATE visits SET note = 'for ' || status WHERE id = '{visit}'"
+            )),
+            "removed a note",
+        ),
+        (
+            sql(format!(
+                "WITH p AS (SELECT id FROM patients WHERE name = '{name}') DELETE FROM visits WHERE patient_id IN (SELECT id FROM p)"
+            )),
+            "by a name",
+        ),
+        (
+            (
+                "$clinic/batch".to_owned(),
+                json!([{"method": "DELETE", "url": format!("/patients?name={name}")}, {"id": other}]),
+            ),
+            "by a name",
+        ),
+        (patch(format!("visits?id__range={visit},{visit}"), status()), "range"),
         (mutation("patientId: $v", other), "another person"),
         (mutation("note: $v", "called"), "removed a note"),
         (mutation("room: null", ""), "'room'"),

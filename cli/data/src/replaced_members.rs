@@ -10,7 +10,7 @@ use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{FIELD_GROUPS, Loss, Rules, Tokenizer, field_words, find_tokens};
 
 use crate::fhir_patches::element_replaced_by;
-use crate::named_people::{compile, has_things};
+use crate::named_people::{compile, has_things, is_mutation};
 use crate::written_dates::{only_finds_records, procedure_of};
 use crate::written_paths::{field_in_path, last_name_in};
 
@@ -303,6 +303,15 @@ fn find_incomplete_member<'v>(body: &'v Value, tokenizer: &Tokenizer) -> Option<
         {
             Some(field.as_str()).filter(|name| is_lost(name, new_value))
         }
+        // The entries of a transaction are requests, and replace no list.
+        ("entry", _)
+            if body
+                .member("type")
+                .and_then(Value::as_text)
+                .is_some_and(|kind| ["batch", "transaction"].contains(&kind)) =>
+        {
+            find_incomplete_member(value, tokenizer)
+        }
         // These operators of MongoDB do not merge.
         ("$set" | "$unset", Value::Object(fields)) => fields.iter().find_map(|(path, value)| {
             let name = Some(last_name_in(path)).filter(|name| is_lost(name, Some(value)));
@@ -385,8 +394,25 @@ pub(crate) fn is_adding_name(name: &str) -> bool {
 }
 
 fn is_updating_mutation(text: &str) -> bool {
+    fields_of_mutation(text).any(is_updating_field)
+}
+
+/// Returns the names that have arguments in `text`, if that is a mutation.
+fn fields_of_mutation(text: &str) -> impl Iterator<Item = &str> {
     static FIELD: LazyLock<Regex> = LazyLock::new(|| compile(r"(?-u)(\w{1,128})\s*\("));
-    text.contains("mutation") && FIELD.captures_iter(text).any(|field| is_updating_field(&field[1]))
+    let fields = FIELD.captures_iter(if text.contains("mutation") { text } else { "" });
+    fields.map(|parts| parts.extract::<1>().1[0])
+}
+
+/// Returns the procedure of a `body` in JSON-RPC, or the fields of its mutation in GraphQL.
+pub(crate) fn operations_of(body: &Value) -> impl Iterator<Item = &str> {
+    let query = body
+        .member("query")
+        .and_then(Value::as_text)
+        .filter(|text| is_mutation(text));
+    procedure_of(body)
+        .into_iter()
+        .chain(fields_of_mutation(query.unwrap_or_default()))
 }
 
 /// Returns a member that was not shown whole, if the `text` of such a mutation replaces or clears it, as in `drugs: []`

@@ -207,7 +207,7 @@ impl Session {
         json: &str,
     ) -> Result<String, symbolon_tokenizer::Error> {
         origin.unsafe_fields.may_update = may_update(tool);
-        origin.unsafe_fields.selection.add_path(tool, false);
+        origin.unsafe_fields.add_operation(tool);
         let body = note_general_request(origin, &Value::parse(json)?);
         origin.unsafe_fields.is_replaceable = self.with_rules(|rules| is_replaceable(tool, rules));
         origin.unsafe_fields.has_unlisted_replacement =

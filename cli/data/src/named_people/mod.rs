@@ -426,7 +426,10 @@ pub(crate) fn in_json(json: &Value, subject: &str, rules: &Rules, ids: &mut Vec<
                     // This can be a direction, or the patient of an order.
                     || is_word_for_order(name) && are_flags(members);
                 for (member, value) in members {
-                    let names = if is_syntax(member) || member == "data" && precedes_person(name) {
+                    // A typed tool has its arguments in one object.
+                    let is_wrapper =
+                        name.is_empty() && ["input", "payload", "req", "request"].contains(&member.as_str());
+                    let names = if is_wrapper || is_syntax(member) || member == "data" && precedes_person(name) {
                         [parent, name]
                     } else if name.is_empty() {
                         [parent, member]

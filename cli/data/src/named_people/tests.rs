@@ -306,6 +306,7 @@ fn a_plain_id_is_a_person_s_only_for_a_tool_about_people() {
         ("find", r#"{"collection": "patients", "filter": {"_id": "7"}}"#, 1),
         ("find", r#"{"collection": "visits", "filter": {"_id": "7"}}"#, 0),
         ("execute", r#"{"sql": "SELECT code FROM patients WHERE id = 7"}"#, 1),
+        ("get_patient", r#"{"request": {"id": 7}}"#, 1),
     ] {
         let mut ids = Vec::new();
         let json = Value::parse(json).unwrap();

@@ -16,13 +16,14 @@ use symbolon_tokenizer::{
     with_usual_prefixes,
 };
 
-use self::owner_changes::{Action, OwnerChanges};
+use self::owner_changes::{Action, OwnerChanges, is_move};
 use self::selections::Selection;
 use crate::disguised_stand_ins::{decoded_bytes, has_divided_number};
 use crate::fhir_patches::{is_reading_operation, patched_resources, replaces_shown_resource};
 use crate::named_people::{
     ASSIGNING_OPERATORS, PEOPLE_MAX, Reach, has_parameters, may_have_statement, resembles_storing,
 };
+use crate::replaced_members::operations_of;
 use crate::update_expressions::updated_attributes;
 use crate::write_conditions::{is_condition, may_be_abbreviation, reach_of_condition, widens_selection};
 use crate::write_scripts::{is_write_command, names_in};
@@ -95,6 +96,16 @@ pub(crate) struct UnsafeFields {
     pub(crate) queried_dates: WrittenDates,
     /// Whether the request's method is one that never searches, as all but POST are.
     pub(crate) is_certain_write: bool,
+    /// Whether its tool, its mutation or its procedure is called like `transferVisit`.
+    has_moving_operation: bool,
+}
+
+impl UnsafeFields {
+    /// Notes what the `name` of the request's tool, mutation or procedure says.
+    pub(crate) fn add_operation(&mut self, name: &str) {
+        self.has_moving_operation |= is_move(name);
+        self.selection.add_path(name, false);
+    }
 }
 
 /// Searches the parts of a request, as the program has written them.
@@ -130,6 +141,8 @@ pub(crate) struct FieldChecker<'a> {
     may_be_search: bool,
     /// What its path does with a record.
     action: Action,
+    /// Whether its path has a person's id.
+    is_for_person: bool,
     found: &'a mut UnsafeFields,
 }
 
@@ -160,6 +173,7 @@ impl<'a> FieldChecker<'a> {
             is_search: false,
             may_be_search: false,
             action: Action::None,
+            is_for_person: false,
             found,
         }
     }
@@ -208,6 +222,11 @@ impl<'a> FieldChecker<'a> {
             _ => field_in_path(path),
         };
         (self.is_search, self.action) = (is_search(path), Action::of_path(path));
+        self.is_for_person = path.split('/').any(|segment| self.notes.stands_for_person(segment));
+        operations_of(&document).for_each(|name| self.found.add_operation(name));
+        if self.found.has_moving_operation {
+            self.action = Action::Move;
+        }
         self.may_be_search = (only_finds_records(path) || !self.found.may_update && is_searching_call(path, &document))
             && !self.found.is_certain_write
             && !has_write_statement(&document);
@@ -292,11 +311,14 @@ impl<'a> FieldChecker<'a> {
                         && self.path.last().is_some_and(|name| name != "value");
                     self.note_text(field, text.as_str(), is_paired);
                     if is_paired {
-                        self.note_owner(field, text.as_str());
                         self.check_update_mask(text.as_str());
                     }
                     if !self.is_parameter && !may_have_statement(field) {
                         self.note_replaced_note(field);
+                        // JSON-RPC has its fields in `params`.
+                        if is_paired || self.path.first().is_some_and(|name| name == "params") {
+                            self.note_owner(field, text.as_str());
+                        }
                     }
                     if is_paired && !self.is_in_read && !self.may_be_search {
                         let place = DatePlace {
@@ -358,6 +380,7 @@ impl<'a> FieldChecker<'a> {
                 let outer_people = people.map(|people| std::mem::replace(&mut self.record_people, people));
                 self.check_owner_of_record(members);
                 self.check_statements(value);
+                self.check_inner_query(value);
                 let attributes = updated_attributes(value);
                 self.found.has_unparsed_write |= attributes.is_none() && !self.restored.is_empty();
                 for (attribute, value) in attributes.into_iter().flatten() {

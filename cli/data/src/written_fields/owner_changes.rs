@@ -10,6 +10,7 @@ use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{PersonToken, Rules, field_words, is_second_id};
 
 use super::FieldChecker;
+use super::replacements::has_own_value;
 use crate::named_people::{Reach, StoredValue, has_things};
 use crate::replaced_members::has_id;
 
@@ -25,15 +26,7 @@ pub(super) enum Action {
 
 impl Action {
     pub(super) fn of_path(path: &str) -> Self {
-        const VERBS: &str = "assign clone copy duplicate merge move reassign relink transfer";
-        /// These only describe such an action.
-        const NOUNS: &str = "check find history log preview request requests search status";
         let segments: Vec<&str> = path.trim_end_matches('/').rsplit(['/', ':']).take(3).collect();
-        let is_move = |action: &str| {
-            let words = field_words(action);
-            let has = |list: &str| words.iter().any(|word| list.split(' ').any(|other| other == word));
-            has(VERBS) && !has(NOUNS) || has("change set switch") && has("customer owner patient subject")
-        };
         let has_other_people =
             |action: &str| is_word_for_person(action) || ["attendees", "participants"].contains(&action);
         match *segments {
@@ -81,15 +74,24 @@ impl FieldChecker<'_> {
     /// Notes a `text` that goes to `field`, if that says whose a record is.
     pub(super) fn note_owner(&mut self, field: &str, text: &str) {
         // An upsert has the fields for a new record under `create`.
-        if !self.may_change_owner() || self.is_in_bulk || self.path.iter().any(|name| name == "create") {
+        if !self.may_change_owner() || self.path.iter().any(|name| name == "create") {
             return;
         }
+        // Otherwise each item of a list can be about another person.
+        if !self.is_in_bulk || self.action == Action::Move {
+            self.note_stated_owner(field, text);
+        }
+        if !self.is_in_bulk || self.action == Action::Move || self.is_for_person {
+            self.note_key_in_relation(field, text);
+        }
+    }
+
+    fn note_stated_owner(&mut self, field: &str, text: &str) {
         let is_change = self.found.may_update || self.action == Action::Move;
         let rules = self.tokenizer.rules();
         let is_patient = |name: &str| is_word_for_patient(name) && rules.cover_people(name);
         let is_reference = rules.is_own_key(field) && self.path.iter().any(|name| is_patient(name));
         let text = text.trim_matches(['"', '\'']);
-        let is_in_id = |sign: char| sign.is_alphanumeric() || sign == '-';
         // In a query, the field can have a condition such as `in.(7,8)`.
         let is_id = !text.is_empty() && text.chars().all(is_in_id);
         let has_owner = is_owner_field(field, rules) || is_patient(field) && !is_second_id(field) || is_reference;
@@ -119,7 +121,14 @@ impl FieldChecker<'_> {
                 false => changes.new_owners.insert(person),
             };
         }
-        // A relation can be set from the patient's side too, as with `visit_ids`.
+    }
+
+    /// Notes the key of a visit in a `text`, because a relation can be set from the patient's side too, as with `visit_ids`.
+    fn note_key_in_relation(&mut self, field: &str, text: &str) {
+        let (rules, is_change) = (
+            self.tokenizer.rules(),
+            self.found.may_update || self.action == Action::Move,
+        );
         let has_visits = |name: &String| {
             has_things(name) && !is_shared_by_people(name.trim_end_matches("_ids").trim_end_matches("_id"))
         };
@@ -173,7 +182,8 @@ impl FieldChecker<'_> {
                     .new_owners
                     .extend(ids.map(|id| self.notes.person_with_id(id)));
                 self.found.owner_changes.sets_owner = true;
-                self.found.owner_changes.has_other_owner |= value.reach == Reach::Any;
+                let is_computed = !value.sources.is_empty() && !has_own_value(value);
+                self.found.owner_changes.has_other_owner |= value.reach == Reach::Any || value.is_update && is_computed;
             }
         }
     }
@@ -183,7 +193,10 @@ impl FieldChecker<'_> {
     }
 
     pub(super) fn is_in_stored_value(&self) -> bool {
-        !(self.is_in_read || self.is_in_condition || self.may_be_search)
+        !(self.is_in_read
+            || self.is_in_condition
+            || self.may_be_search
+            || self.is_in_query && self.found.selection.is_deletion)
     }
 
     fn is_in_relative(&self) -> bool {
@@ -207,4 +220,18 @@ fn names_other_person(name: &str) -> bool {
     field_words(name)
         .iter()
         .any(|word| ROLES.split(' ').any(|role| role == word))
+}
+
+/// Returns whether the name of an `action`, a tool or a mutation is like `transfer` or `changePatient`.
+pub(crate) fn is_move(action: &str) -> bool {
+    const VERBS: &str = "assign clone copy duplicate merge move reassign relink transfer";
+    /// These only describe such an action, or give a record to somebody else than a patient.
+    const NOUNS: &str = "bed check doctor find history log nurse preview request requests room search status ward";
+    let words = field_words(action);
+    let has = |list: &str| words.iter().any(|word| list.split(' ').any(|other| other == word));
+    has(VERBS) && !has(NOUNS) || has("change set switch") && has("customer owner patient subject")
+}
+
+fn is_in_id(sign: char) -> bool {
+    sign.is_alphanumeric() || sign == '-'
 }

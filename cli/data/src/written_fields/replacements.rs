@@ -64,13 +64,13 @@ impl FieldChecker<'_> {
         let upserts = UPSERT.captures_iter(if values.is_empty() { "" } else { sql });
         let upserted: BTreeSet<&str> = upserts.map(|parts| parts.extract::<1>().1[0]).collect();
         let is_replaced = |value: &StoredValue| {
-            value.sources.is_empty() || value.column.as_deref().is_some_and(|column| upserted.contains(column))
+            !has_own_value(value) || value.column.as_deref().is_some_and(|column| upserted.contains(column))
         };
         for value in values.iter().filter(|value| value.is_update && is_replaced(value)) {
             let Some(column) = value.column.as_deref() else {
                 continue;
             };
-            let is_cleared = value.literals == ["NULL"] || value.literals == [""];
+            let is_cleared = value.sources.is_empty() && (value.literals == ["NULL"] || value.literals == [""]);
             if self.is_hidden_note(column) {
                 self.found.replaced_note.get_or_insert_with(|| column.to_owned());
             } else if is_cleared {
@@ -105,4 +105,16 @@ impl FieldChecker<'_> {
     fn is_hidden_note(&self, field: &str) -> bool {
         has_hidden_value(field, self.tokenizer) && self.tokenizer.rules().have_note_in(field)
     }
+}
+
+/// Returns whether the expression for a column has that column's earlier value, as `note || 'a'` does.
+pub(super) fn has_own_value(value: &StoredValue) -> bool {
+    let is_own = |(source, is_in_subquery): &(String, bool)| {
+        !is_in_subquery
+            && value
+                .column
+                .as_ref()
+                .is_some_and(|column| column.eq_ignore_ascii_case(source))
+    };
+    value.sources.iter().any(is_own)
 }

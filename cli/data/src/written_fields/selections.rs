@@ -10,7 +10,7 @@ use symbolon_tokenizer::{field_words, find_tokens, is_integer_stand_in, is_name_
 
 use super::FieldChecker;
 use crate::named_people::{compile, has_things, without_comments};
-use crate::replaced_members::has_id;
+use crate::replaced_members::{has_id, has_method};
 use crate::write_conditions::widens_selection;
 
 /// What the conditions of a write have.
@@ -29,7 +29,9 @@ pub(crate) struct Selection {
     has_other_key: bool,
     /// Whether a condition has the token of a name or an address.
     has_name: bool,
-    /// Whether one compares a stand-in by its order.
+    /// Whether that is all by which a request inside a batch selects.
+    has_request_by_name: bool,
+    /// Whether a condition compares a stand-in by its order.
     pub(crate) has_range: bool,
 }
 
@@ -41,12 +43,12 @@ impl Selection {
 
     /// Returns whether the write would reach its person's namesakes too.
     pub(crate) fn has_only_name(&self) -> bool {
-        self.has_name && self.lacks_key()
+        self.has_name && self.lacks_key() || self.has_request_by_name
     }
 
     /// Notes what the `path` of the write says, or the name of its tool. Unless it `is_certain_write`, it may create
     /// a record.
-    pub(crate) fn add_path(&mut self, path: &str, is_certain_write: bool) {
+    pub(super) fn add_path(&mut self, path: &str, is_certain_write: bool) {
         let segments = || path.trim_end_matches('/').rsplit('/');
         let action = segments().next().unwrap_or_default();
         let has_word = |words: &[&str]| field_words(action).iter().any(|word| words.contains(&&**word));
@@ -60,7 +62,7 @@ impl Selection {
             has_id(id) && (has_things(name) || precedes_person(name) || is_stand_in && !is_shared_by_people(name))
         };
         self.has_selecting_key |= has_id(action) || segments().zip(segments().skip(1)).any(is_key);
-        self.is_deletion |= has_word(&["delete", "destroy", "remove"]);
+        self.is_deletion |= has_word(&["cancel", "delete", "destroy", "erase", "purge", "remove"]);
         self.is_for_many |=
             has_word(&["all", "many"]) || is_certain_write && action.ends_with('s') && has_things(action);
     }
@@ -125,13 +127,23 @@ impl FieldChecker<'_> {
     pub(super) fn note_conditions_of_statement(&mut self, text: &str) {
         static WRITE: LazyLock<Regex> =
             LazyLock::new(|| compile(r"(?i)(?:^|[;)])\s*(?:delete|insert|update)\s[^;]*?(?-u:\b)where(?-u:\b)([^;]*)"));
-        static ARGUMENT: LazyLock<Regex> = LazyLock::new(|| compile(r"(?-u:\b)(?:where|filter)\s*:\s*(\{)"));
+        static ARGUMENT: LazyLock<Regex> = LazyLock::new(|| compile(r"(?-u:\b)(?:where|filters?)\s*:\s*(\{)"));
         if self.restored.is_empty() || self.is_in_read || self.may_be_search {
             return;
         }
         let statement = without_comments(text);
         let is_mutation = statement.trim_start().starts_with("mutation");
         let code = with_blank_strings(&statement, is_mutation);
+        let begins_with = |code: &str, word: &str| {
+            code.trim_start()
+                .get(..word.len())
+                .is_some_and(|start| start.eq_ignore_ascii_case(word))
+        };
+        // A join or a common table expression can select records too.
+        if begins_with(&code, "delete") || begins_with(&code, "with") && WRITE.is_match(&code) {
+            self.found.selection.has_condition = true;
+            self.note_stand_ins_in(&statement);
+        }
         let mut position = 0;
         while let Some(clause) = if is_mutation { &ARGUMENT } else { &WRITE }
             .captures_at(&code, position)
@@ -143,16 +155,38 @@ impl FieldChecker<'_> {
                 clause.end()
             };
             // An `INSERT` can check that nobody has the name yet.
-            let begins_with = |code: &str, word: &str| {
-                code.trim_start()
-                    .get(..word.len())
-                    .is_some_and(|start| start.eq_ignore_ascii_case(word))
-            };
             let start = code[..clause.start()].rfind(';').map_or(0, |end| end + 1);
             if !(begins_with(&code[start..], "insert") && begins_with(clause.as_str(), "not exists")) {
                 self.note_condition(&statement[clause.start()..position], &code[clause.start()..position]);
             }
         }
+    }
+
+    /// Checks the query of a `request` inside a batch or a transaction, if that selects the records of a write.
+    pub(super) fn check_inner_query(&mut self, request: &Value) {
+        let address = ["url", "relative_url", "path"]
+            .iter()
+            .find_map(|name| request.member(name)?.as_text());
+        let Some((_, query)) = address
+            .and_then(|address| address.split_once('?'))
+            .filter(|_| has_method(request, &["DELETE", "PATCH"]))
+        else {
+            return;
+        };
+        let parameters =
+            form_urlencoded::parse(query.as_bytes()).map(|(name, text)| (name.into_owned(), Value::text(&*text)));
+        // The keys in the other requests select nothing here.
+        let own_selection = Selection {
+            is_deletion: true,
+            ..Selection::default()
+        };
+        let outer_selection = std::mem::replace(&mut self.found.selection, own_selection);
+        let was_in_query = std::mem::replace(&mut self.is_in_query, true);
+        self.check_member("", &Value::Object(parameters.collect()), true);
+        self.is_in_query = was_in_query;
+        let own_selection = std::mem::replace(&mut self.found.selection, outer_selection);
+        self.found.selection.has_range |= own_selection.has_range;
+        self.found.selection.has_request_by_name |= own_selection.has_only_name();
     }
 
     /// Notes `values` such as `["id", "<", STAND-IN]`, whose operator is one of them.
@@ -176,7 +210,10 @@ impl FieldChecker<'_> {
         self.is_in_condition
             || self.is_in_query
             || self.found.selection.is_deletion
-            || self.path.first().is_some_and(|name| name == "delete")
+            || self
+                .path
+                .first()
+                .is_some_and(|name| name == "delete" || name == "conditions")
     }
 
     /// Returns whether the request is an update or a deletion. Any other POST with a condition is more likely a search.
@@ -218,7 +255,7 @@ impl FieldChecker<'_> {
     fn note_stand_ins_in(&mut self, condition: &str) {
         static BOUNDS: LazyLock<[Regex; 2]> = LazyLock::new(|| {
             [
-                r#"(?i-u)(?:(?:^|(?u:[^<=@#>-]))[<>]=?|\bbetween|(?-i:\sTO\s)|(?:\b|_)[gl](?:te?|e)[.:,=\s])\s*(?:cast\s*)?\(?['"]?([\w-]+)"#,
+                r#"(?i-u)(?:(?:^|(?u:[^<=@#>-]))[<>]=?|\bbetween|\bbtw?,|\.\.|(?-i:\sTO\s)|(?:\b|_)[gl](?:te?|e)[.:,=\s])\s*(?:cast\s*)?\(?['"]?([\w-]+)"#,
                 r#"(?-u)([\w-]+)['"]?\s*(?:<[\s=\w]|>|TO\s)"#,
             ]
             .map(compile)
@@ -231,7 +268,9 @@ impl FieldChecker<'_> {
 
 /// Returns whether `name` is like `<=`, `$gt`, `id__lt` or `LessThan`.
 fn is_ordering(name: &str) -> bool {
-    const WORDS: [&str; 9] = ["between", "ge", "greater", "gt", "gte", "le", "less", "lt", "lte"];
+    const WORDS: [&str; 12] = [
+        "between", "bt", "btw", "ge", "greater", "gt", "gte", "le", "less", "lt", "lte", "range",
+    ];
     name.trim_end_matches('=').ends_with(['<', '>']) && !name.ends_with("<>")
         || field_words(name).iter().any(|word| WORDS.contains(&&**word))
 }
