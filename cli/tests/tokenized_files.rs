@@ -561,7 +561,8 @@ async fn a_day_that_most_people_share_is_reported_once_they_are_many() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_erasure_destroys_the_names_under_a_labelled_id_and_names_that_of_another_authority() {
     let world = World::with_rule_set("--store").await;
-    let table = "id,name,dob\n41,Ann Lee,1980-05-15\nMRN 41,Ann Lee,1980-05-15\n41^^^OTHER,Bob Ray,1970-02-03\n";
+    let table = "id,name,dob\n41,Ann Lee,1980-05-15\nMRN 41,Ann Lee,1980-05-15\n41^^^OTHER,Bob Ray,1970-02-03\n\
+                 Employee 41,Cy Dunn,1960-04-05\n";
     fs::write(world.path("ids.csv"), table).unwrap();
     world.expect_exit(0, "symbolon --identity bot data hide research ids.csv > copy.csv");
     world.expect_output(0, "symbolon data erase research 41 --yes", "TKN-");
@@ -572,7 +573,7 @@ async fn an_erasure_destroys_the_names_under_a_labelled_id_and_names_that_of_ano
         .stdout;
     let revealed = String::from_utf8(revealed).unwrap();
     assert!(
-        !revealed.contains("Ann Lee") && revealed.contains("Bob Ray"),
+        !revealed.contains("Ann Lee") && revealed.contains("Bob Ray") && revealed.contains("Cy Dunn"),
         "{revealed}"
     );
 

@@ -13,6 +13,7 @@ use crate::field_names::{
     has_only_staff, is_foreign_key, is_full_name, is_other_role, is_plain_name, is_subject_of_record,
     is_word_for_patient, is_word_for_person, is_word_for_relative, kind_of_people, precedes_person,
 };
+use crate::field_words::field_words;
 use crate::free_text::REMOVED;
 use crate::groups::is_group;
 use crate::implied_owners::{Evidence, ImpliedOwner};
@@ -469,8 +470,9 @@ impl<'a> Planner<'a> {
                 true => self.shared_records.extend(pairs),
                 false => self.list_members.extend(pairs),
             }
-            // Another hospital can have given the number in `7^^^HOSP` to somebody else.
-            let relations = if list.contains(['^', '~']) {
+            // `7^^^HOSP` and `Employee 7` may be somebody else than 7, whose erasure must not destroy their names.
+            let is_other_role = |word: &String| precedes_person(word) && !is_word_for_patient(word);
+            let relations = if list.contains(['^', '~']) || field_words(list).iter().any(is_other_role) {
                 &mut self.shared_records
             } else {
                 &mut self.list_members
