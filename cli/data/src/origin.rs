@@ -304,7 +304,7 @@ impl Origin {
             has_visits(name) && !owners.is_empty() && stated.iter().any(|person| !owners.contains(person))
         };
         segments().zip(segments().skip(1)).any(has_other_owner)
-            || changes.set_owner() && self.unsafe_fields.selection.lacks_key()
+            || changes.has_new_owner() && self.unsafe_fields.selection.lacks_key()
             || changes.has_any(&named.into_iter().chain(owners).collect())
     }
 

@@ -40,7 +40,7 @@ impl RecordOwners {
         self.only.get(&in_original_case(stand_in)).copied()
     }
 
-    /// Returns the people of a `stand_in` that was shown for one or a few.
+    /// Returns the people in whose records `stand_in` was shown, unless those are many.
     pub(crate) fn possible_owners(&self, stand_in: &str) -> Vec<PersonToken> {
         let several = self.possible.get(&in_original_case(stand_in)).into_iter().flatten();
         several.copied().chain(self.get(stand_in)).collect()

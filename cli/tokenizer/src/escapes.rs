@@ -146,7 +146,7 @@ fn skip_highlight<'a>(before: &str, text: &'a str) -> Option<&'a str> {
     })
 }
 
-/// Decodes the `Ã¼` at the start of `text`, which has become of a `ü`.
+/// Decodes the `Ã¼` at the start of `text`, which is a misread `ü`.
 fn take_misread_letter(text: &str) -> Option<(char, &str)> {
     let (pair, rest) = text.split_at(text.chars().take(2).map(char::len_utf8).sum());
     let (bytes, ..) = encoding_rs::WINDOWS_1252.encode(pair);

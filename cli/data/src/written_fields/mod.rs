@@ -359,7 +359,7 @@ impl<'a> FieldChecker<'a> {
                 }
                 self.note_operator_among(items.iter());
                 let outer_place = (self.is_parameter, self.is_in_read, self.is_in_bulk);
-                // The operations of a patch are all for one record.
+                // All operations of a patch change the same record.
                 let is_patch =
                     ["parameter", "part"].contains(&field) || items.iter().any(|item| item.member("op").is_some());
                 self.is_in_bulk |= items.len() > 1 && !is_patch;

@@ -61,7 +61,7 @@ impl OwnerChanges {
     }
 
     /// Returns whether the request stores a person's id in a record that exists.
-    pub(crate) fn set_owner(&self) -> bool {
+    pub(crate) fn has_new_owner(&self) -> bool {
         self.sets_owner && !self.new_owners.is_empty()
     }
 
@@ -77,7 +77,7 @@ impl FieldChecker<'_> {
         if !self.may_change_owner() || self.path.iter().any(|name| name == "create") {
             return;
         }
-        // Otherwise each item of a list can be about another person.
+        // In a list, each item can be about another person without moving anything.
         if !self.is_in_bulk || self.action == Action::Move {
             self.note_stated_owner(field, text);
         }
@@ -95,7 +95,6 @@ impl FieldChecker<'_> {
         // In a query, the field can have a condition such as `in.(7,8)`.
         let is_id = !text.is_empty() && text.chars().all(is_in_id);
         let has_owner = is_owner_field(field, rules) || is_patient(field) && !is_second_id(field) || is_reference;
-        // APIs have many ways to set a relation, as with `Patient/…` or in an object with a `type` and an `id`.
         let has_other_person = || {
             self.path
                 .iter()
@@ -107,6 +106,7 @@ impl FieldChecker<'_> {
             || is_change && !has_other_person()
             || text.contains("Patient/")
             || ["for", "subject"].contains(&field);
+        // APIs have many ways to set a relation, as with `Patient/…` or in an object with a `type` and an `id`.
         let may_be_relation = !text.contains([' ', ','])
             && (has_owner
                 || may_be_owner && (!rules.have_rule_for(field) || rules.is_own_key(field) || field == "reference"));
